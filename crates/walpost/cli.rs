@@ -264,6 +264,12 @@ struct Init {
     /// The same transaction records that no row was skipped, so walpost reports no gap. Add --dry-run for the SQL.
     #[arg(long, value_name = "CHANGE", conflicts_with_all = SETUP_OPTIONS, conflicts_with_all = ["retire", "accept_gap"])]
     alter_publication: Option<Alteration>,
+    /// Confirm that the reader of this other slot does not use the publication
+    ///
+    /// PostgreSQL does not store which publications a slot reads, so --alter-publication refuses beside such a slot.
+    /// Repeat the option for each one.
+    #[arg(long, value_name = "SLOT", requires = "alter_publication")]
+    unaffected_slot: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -298,7 +304,7 @@ impl Init {
             return commands::accept_gap(settings, table.0.clone()).await;
         }
         if let Some(change) = self.alter_publication {
-            return commands::alter_publication(settings, change.into(), self.dry_run).await;
+            return commands::alter_publication(settings, change.into(), &self.unaffected_slot, self.dry_run).await;
         }
         commands::init_with(settings, self.setup.extras(), self.dry_run).await
     }

@@ -12,5 +12,6 @@ mod moves;
 mod old_age;
 mod proof;
 mod protection;
+mod publication;
 mod statistics;
 mod verification;

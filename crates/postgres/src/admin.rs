@@ -8,6 +8,7 @@ pub(crate) mod functions;
 pub mod inspect;
 pub mod patroni;
 pub mod preflight;
+pub(crate) mod publication_access;
 pub(crate) mod publication_change;
 pub(crate) mod publication_sql;
 pub(crate) mod recorded_sql;

@@ -44,6 +44,7 @@ pub mod outbox_records {
 
 /// The records and the facts from which periods, ranges and gaps are planned.
 pub mod continuity {
+    pub use crate::admin::publication_access::{Grant, PublicationAccess, owner_after_narrowing};
     pub use crate::admin::publication_change::{OtherReader, PublicationChange, other_readers};
     pub use crate::continuity::*;
 }

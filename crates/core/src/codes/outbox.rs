@@ -72,7 +72,10 @@ section! {
         "A command has not sent or verified every row of a [gap](outboxes.md#skipped-rows). The hint has the next step.";
     GAP_CLOSED = "gap_closed": "Every row of a gap was sent, or was found at the destination.";
     PUBLICATION_SHARED = "publication_shared":
-        "Another reader may need what `--alter-publication` removes. Give each reader its own publication.";
+        "Another reader may need what `--alter-publication` removes. Give each reader its own publication, and confirm \
+         that with `--unaffected-slot`.";
+    PUBLICATION_CHANGE_DENIED = "publication_change_denied":
+        "`--alter-publication` needs the publication's owner, with privileges on walpost's tables. Follow the hint.";
     OUTBOX_PUBLISHED_AS_ANCESTOR = "outbox_published_as_ancestor" (Lasting):
         "The outbox is a partition of a published table. Set `outbox.table` to the root.";
     OUTBOX_UNLOGGED = "outbox_unlogged" (Lasting): "The outbox is unlogged or temporary. Make it logged.";

@@ -4,8 +4,8 @@ use walpost_core::internal::Hint;
 use walpost_core::table::TableName;
 
 use super::inspect::Publication;
-use super::publication_sql::table_list;
-use crate::admin::recorded_sql;
+use super::publication_sql;
+use crate::admin::recorded_sql::{self, ENTRIES};
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_identifier};
 use crate::client::sql::{Session, field};
@@ -34,6 +34,17 @@ pub struct OtherReader {
 }
 
 impl PublicationChange {
+    /// Returns its value of `--alter-publication`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::OnlyOutboxes => "only-outboxes",
+            Self::AllTables => "all-tables",
+            Self::OnlyInserts => "only-inserts",
+            Self::ViaRoot => "via-root",
+        }
+    }
+
     /// Returns the command that makes this change.
     #[must_use]
     pub fn hint(self) -> Hint {
@@ -44,6 +55,12 @@ impl PublicationChange {
             Self::OnlyInserts => hint.walpost("init --alter-publication only-inserts"),
             Self::ViaRoot => hint.walpost("init --alter-publication via-root"),
         }
+    }
+
+    /// Returns whether it drops the publication, and creates another one with the same name.
+    #[must_use]
+    pub fn is_replacement(self) -> bool {
+        matches!(self, Self::OnlyOutboxes | Self::AllTables)
     }
 
     /// Returns whether it would change this publication.
@@ -59,42 +76,45 @@ impl PublicationChange {
     }
 
     /// Returns the statement that makes and records the change. It is one transaction, because a slot cannot decode WAL
-    /// that was written while its publication did not exist.
+    /// that was written while its publication did not exist. A narrowed publication gets `outboxes` and `owner`.
     #[must_use]
-    pub fn sql(self, publication: &Publication, outboxes: &[&TableName]) -> String {
+    pub fn sql(self, publication: &Publication, outboxes: &[&TableName], owner: &str) -> String {
         let name = quote_identifier(&publication.name);
-        let tables = match self {
-            Self::OnlyOutboxes if outboxes.is_empty() => String::new(),
-            Self::OnlyOutboxes => format!(" FOR TABLE {}", table_list(outboxes)),
-            Self::AllTables => " FOR ALL TABLES".to_owned(),
-            Self::OnlyInserts => {
-                let change = format!("ALTER PUBLICATION {name} SET (publish = 'insert')");
-                return recorded_sql::around(&publication.name, &change, false);
+        let mut locked: &[&TableName] = &[];
+        let change = match self {
+            Self::OnlyOutboxes => {
+                locked = outboxes;
+                let create = publication_sql::create(&publication.name, outboxes);
+                let owner = quote_identifier(owner);
+                format!("DROP PUBLICATION {name};\n{create};\nALTER PUBLICATION {name} OWNER TO {owner}")
             }
-            Self::ViaRoot => {
-                return recorded_sql::around(&publication.name, &publication.publish_via_root_sql(), false);
+            Self::AllTables => {
+                format!("DROP PUBLICATION {name};\n{}", publication_sql::create_for_all_tables(&publication.name))
             }
+            Self::OnlyInserts => format!("ALTER PUBLICATION {name} SET (publish = 'insert')"),
+            Self::ViaRoot => publication.publish_via_root_sql(),
         };
-        let change = format!(
-            "DROP PUBLICATION {name};\nCREATE PUBLICATION {name}{tables} WITH (publish = 'insert', \
-             publish_via_partition_root = true)"
-        );
-        recorded_sql::around(&publication.name, &change, true)
+        recorded_sql::around(&publication.name, &change, self.is_replacement(), locked)
     }
 }
 
-/// Returns the `pgoutput` slots of this database that belong to no relay, unless they are known to read other
-/// publications.
+/// Returns the `pgoutput` slots of this database that may read the publication.
+///
+/// It leaves out the relays that have stored their publication entries, because the change itself fails if one of those
+/// would lose a table.
 pub async fn other_readers(session: &Session, own: &SlotName, publication: &str) -> Result<Vec<OtherReader>, Error> {
-    let relays = match RelayTable::Publisher.is_usable(session).await? {
-        true => "SELECT substr(source, 6) FROM walpost.publisher UNION SELECT $1::text",
-        false => "SELECT $1::text",
-    };
+    let mut relays = "SELECT $1::text".to_owned();
+    if RelayTable::Publisher.is_usable(session).await? {
+        relays += &format!(
+            " UNION SELECT substr(source, 6) FROM walpost.publisher WHERE jsonb_typeof(observed -> '{ENTRIES}') = 'object'"
+        );
+    }
     let query = format!(
         r#"SELECT slot_name::text AS slot, ($2::text = ANY (names)) IS TRUE AS is_reading
            FROM pg_replication_slots LEFT JOIN pg_stat_activity ON pid = active_pid,
                 regexp_split_to_array(replace(substring(query FROM $$publication_names"? '([^']*)'$$), '"', ''), ' *, *') AS names
-           WHERE database = current_database() AND plugin = 'pgoutput' AND NOT temporary
+           WHERE database = current_database() AND plugin = 'pgoutput'
+             AND NOT (temporary AND starts_with(slot_name::text, 'walpost_temporary_'))
              AND ($2::text = ANY (names)) IS NOT FALSE AND slot_name::text NOT IN ({relays})
            ORDER BY 1"#
     );

@@ -7,6 +7,7 @@
 use walpost_core::table::TableName;
 
 use crate::admin::inspect::members_of;
+use crate::admin::publication_sql::table_list;
 use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
 
 /// The member of `walpost.publisher.observed` that has the publication entries.
@@ -43,7 +44,14 @@ fn fingerprint(entry: &str) -> String {
 /// Returns a statement that runs `change`, and records the result for every relay that reads the publication. It fails if
 /// a relay would lose a table. With `is_replacement`, it also fails if a relay has not seen an earlier change, which
 /// would then look like a gap.
-pub(crate) fn around(publication: &str, change: &str, is_replacement: bool) -> String {
+///
+/// `locked` has the tables that `change` locks. The statement waits for them before it locks the relays' records, which
+/// an instance needs to take over.
+pub(crate) fn around(publication: &str, change: &str, is_replacement: bool, locked: &[&TableName]) -> String {
+    let mut lock = String::new();
+    if !locked.is_empty() {
+        lock = format!("LOCK TABLE {} IN SHARE UPDATE EXCLUSIVE MODE;\n", table_list(locked));
+    }
     let variables = format!(
         "    publication_name name := {};
     intact jsonb := '[]';
@@ -53,7 +61,7 @@ pub(crate) fn around(publication: &str, change: &str, is_replacement: bool) -> S
     );
     let actual = entry("publication_name", "stored.relation");
     let statements = format!(
-        "-- Finds the outboxes that are still published as their relay last saw them.
+        "{lock}-- Finds the outboxes that are still published as their relay last saw them.
 IF to_regclass('walpost.publisher') IS NOT NULL THEN
     FOR stored IN
         SELECT source, relay, outbox, place - 1 AS place, entry, (entry ->> 'relation')::oid AS relation

@@ -1,36 +1,62 @@
 //! `walpost init --alter-publication`: changes a publication in use, and records that no row was skipped.
 
+use std::time::Duration;
+
+use walpost_core::diagnostics::failure::chain;
 use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
+use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::continuity::{OtherReader, PublicationChange, other_readers};
+use walpost_postgres::internal::continuity::{
+    Grant, OtherReader, PublicationAccess, PublicationChange, other_readers, owner_after_narrowing,
+};
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::hint::quoted;
 use crate::operations::polled::require_wal;
 use crate::operations::rows::coverage;
 use crate::operations::setup::refuse_foreign_code;
 use crate::operations::{added_outboxes, continuity, slot_copy};
-use crate::output;
+
+/// Longer than the default `deadlock_timeout`, after which an autovacuum gives up its lock.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Makes the change in each configured publication that needs it, or prints its SQL.
-pub(crate) async fn alter_publication(settings: Settings, change: PublicationChange, is_dry_run: bool) -> Outcome {
+///
+/// The operator has confirmed that the readers of `unaffected_slots` use other publications.
+pub(crate) async fn alter_publication(
+    settings: Settings,
+    change: PublicationChange,
+    unaffected_slots: &[String],
+    is_dry_run: bool,
+) -> Outcome {
     require_wal(&settings, "--alter-publication")?;
-    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    let mut sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    sql.limit_lock_waits(LOCK_TIMEOUT).await?;
     refuse_foreign_code(&sql, &settings).await?;
     let publications = affected(&sql, &settings, change).await?;
     if publications.is_empty() {
         report!("{}the publication needs no change", if is_dry_run { "-- " } else { "" });
         return Ok(Exit::Success);
     }
+    let command = command_line(change, unaffected_slots, is_dry_run);
+    if !is_dry_run {
+        for publication in &publications {
+            check_access(&sql, &publication.name, change, &command).await?;
+        }
+    }
     let outboxes = outbox_tables(&sql, &settings).await?;
     let mut statements = Vec::new();
     for publication in &publications {
-        check_other_readers(&sql, &settings, &publication.name).await?;
-        statements.push(change.sql(publication, &Vec::from_iter(&outboxes)));
+        let mut readers = other_readers(&sql, settings.slot(), &publication.name).await?;
+        readers.retain(|reader| reader.is_reading || !unaffected_slots.contains(&reader.slot));
+        refuse_readers(&readers, &publication.name, change, &command)?;
+        let owner = owner_after_narrowing(&sql, &publication.name, &outboxes).await?;
+        statements.push(change.sql(publication, &Vec::from_iter(&outboxes), &owner));
     }
     let script = statements.join(";\n");
     if is_dry_run {
@@ -41,11 +67,27 @@ pub(crate) async fn alter_publication(settings: Settings, change: PublicationCha
     if slot_copy::start_state(&sql, &settings).await.is_ok() {
         continuity::record_gaps(&sql, &settings).await?;
     }
-    sql.execute_batch(&script).await?;
+    sql.execute_batch(&script).await.map_err(|error| rejection(&error, change, &command))?;
     for publication in &publications {
         report!("the publication \"{}\" now {}", publication.name, result_of(change));
     }
     Ok(Exit::Success)
+}
+
+/// Returns the arguments of this invocation.
+fn command_line(change: PublicationChange, unaffected_slots: &[String], is_dry_run: bool) -> String {
+    let mut command = format!("init --alter-publication {}", change.name());
+    if is_dry_run {
+        command += " --dry-run";
+    }
+    for slot in unaffected_slots {
+        command += &confirmation(slot);
+    }
+    command
+}
+
+fn confirmation(slot: &str) -> String {
+    format!(" --unaffected-slot {}", quoted(slot))
 }
 
 fn result_of(change: PublicationChange) -> &'static str {
@@ -105,22 +147,92 @@ async fn outbox_tables(sql: &sql::Session, settings: &Settings) -> Result<Vec<Ta
     Ok(tables)
 }
 
-async fn check_other_readers(sql: &sql::Session, settings: &Settings, publication: &str) -> Result<(), CommandError> {
-    for OtherReader { slot, is_reading } in other_readers(sql, settings.slot(), publication).await? {
-        if is_reading {
-            let cause = format!("the reader of the slot \"{slot}\" uses the publication \"{publication}\" too");
-            return Err(refusal(
-                codes::PUBLICATION_SHARED,
-                cause,
-                Hint::new("first give that reader a publication of its own"),
-            ));
-        }
-        let what =
-            format!("the reader of the slot \"{slot}\" is affected too if it uses the publication \"{publication}\"");
-        let cause = "the server shows the publications only of a running reader, and only to a privileged role";
-        output::warning(&Diagnostic::new(codes::PUBLICATION_SHARED, what).cause(cause));
+/// Fails unless the role can change both the publication and the relay's records. The hint has all the steps.
+async fn check_access(
+    sql: &sql::Session,
+    publication: &str,
+    change: PublicationChange,
+    command: &str,
+) -> Result<(), CommandError> {
+    let PublicationAccess { other_owner, missing_grant } = PublicationAccess::read(sql, publication).await?;
+    let cause = match (&other_owner, &missing_grant) {
+        (None, None) => return Ok(()),
+        (None, Some(_)) => "the role cannot update walpost's tables, which record that no row was skipped".to_owned(),
+        (Some(owner), _) => format!("the publication \"{publication}\" belongs to the role \"{owner}\""),
+    };
+    if change == PublicationChange::AllTables {
+        return Err(refusal(codes::PUBLICATION_CHANGE_DENIED, cause, as_administrator(command)));
     }
-    Ok(())
+    let mut hint = Hint::default();
+    if let Some(Grant { grantor, sql }) = missing_grant {
+        hint = Hint::new(format!("as the role \"{grantor}\", run: ")).sql(sql).text("; then ");
+    }
+    if let Some(owner) = other_owner {
+        hint = hint.text(format!("put the URL of the role \"{owner}\" in WALPOST_SOURCE__URL, and "));
+    }
+    Err(refusal(codes::PUBLICATION_CHANGE_DENIED, cause, hint.text("run: ").walpost(command)))
+}
+
+fn as_administrator(command: &str) -> Hint {
+    Hint::new("as a superuser, or as the administrator role of a managed service, run: ").walpost(command)
+}
+
+/// Fails if there is another reader. The server decodes each change with the publication of its time, so changing the
+/// publication back would not repair that reader's stream.
+fn refuse_readers(
+    readers: &[OtherReader],
+    publication: &str,
+    change: PublicationChange,
+    command: &str,
+) -> Result<(), CommandError> {
+    if let Some(OtherReader { slot, .. }) = readers.iter().find(|reader| reader.is_reading) {
+        let cause = format!("the reader of the slot \"{slot}\" uses the publication \"{publication}\" too");
+        let hint = Hint::new("first give that reader a publication of its own");
+        return Err(refusal(codes::PUBLICATION_SHARED, cause, hint));
+    }
+    if readers.is_empty() {
+        return Ok(());
+    }
+    let slots: Vec<String> = readers.iter().map(|reader| format!("\"{}\"", reader.slot)).collect();
+    let cause = format!(
+        "another slot may read the publication \"{publication}\" ({}), and its reader would {}",
+        slots.join(", "),
+        harm_of(change)
+    );
+    let mut confirmed = command.to_owned();
+    for reader in readers {
+        confirmed += &confirmation(&reader.slot);
+    }
+    let hint =
+        Hint::new("look up the publication in each reader's configuration. If none of them uses this one, run: ");
+    Err(refusal(codes::PUBLICATION_SHARED, cause, hint.walpost(confirmed)))
+}
+
+fn harm_of(change: PublicationChange) -> &'static str {
+    match change {
+        PublicationChange::OnlyOutboxes => "lose every later change except the inserts into the outboxes",
+        PublicationChange::AllTables => "get the inserts into all tables, and lose every later update and delete",
+        PublicationChange::OnlyInserts => "lose every later update, delete and truncate",
+        PublicationChange::ViaRoot => "get the rows of partitions under another table name",
+    }
+}
+
+/// Explains why the server has rejected the change.
+fn rejection(error: &PostgresError, change: PublicationChange, command: &str) -> CommandError {
+    const INSUFFICIENT_PRIVILEGE: &str = "42501";
+    const LOCK_NOT_AVAILABLE: &str = "55P03";
+    match error.sqlstate() {
+        Some(INSUFFICIENT_PRIVILEGE) if change.is_replacement() => {
+            refusal(codes::PUBLICATION_CHANGE_DENIED, chain(error), as_administrator(command))
+        }
+        Some(LOCK_NOT_AVAILABLE) => {
+            let failure = Diagnostic::new(codes::WAITING_FOR_LOCK, "nothing was changed")
+                .cause("another session has locked an outbox or the publication")
+                .hint(Hint::new("when its migration or maintenance has finished, run: ").walpost(command));
+            CommandError::because(Exit::of_source(error.class()), failure)
+        }
+        _ => error.into(),
+    }
 }
 
 fn refusal(code: codes::Code, cause: String, hint: Hint) -> CommandError {
