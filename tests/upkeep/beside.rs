@@ -148,9 +148,22 @@ fn dropping_a_partition_gives_up_before_the_application_does() {
     let prune = || rig.call(&["prune", "--older-than", "7d", "--yes"]);
     // A drop that locked the partition first would deadlock with this transaction's next statement.
     while_locked(&rig.database, "LOCK TABLE ONLY events IN ROW EXCLUSIVE MODE", || {
-        assert!(prune().log.says("lock timeout"));
+        prune().assert_said(12, &["[waiting_for_lock]", "pid … lock timeout", "hint:"]);
     });
     prune().assert_said(0, &["dropped 1 partition"]);
+}
+
+#[test]
+fn a_prune_waits_for_a_reader_of_its_partition() {
+    let rig = with_an_expired_partition("beside_reader");
+    let prune = while_locked(&rig.database, "SELECT count(*) FROM events", || {
+        let prune = rig.walpost.begin(&["prune", "--older-than", "7d", "--yes"]).unwrap();
+        let waiting = "SELECT count(*) FROM pg_stat_activity
+                       WHERE datname = current_database() AND starts_with(query, 'SELECT DISTINCT coalesce(pid, 0)')";
+        eventually("the wait for the reader", || rig.value(waiting) == "1");
+        prune
+    });
+    prune.wait(LIMIT).unwrap().assert_said(0, &["dropped 1 partition"]);
 }
 
 #[test]
@@ -198,7 +211,7 @@ fn begin_slow_prune(rig: &Rig) -> Relay {
     let prune = rig.walpost.begin(&["prune", "--older-than", "published", "--yes"]).unwrap();
     // The copy of the slot also sleeps, before the deletion begins.
     let sleeping = "SELECT count(*) FROM pg_stat_activity \
-                    WHERE datname = current_database() AND wait_event = 'PgSleep' AND query ~ '^(DELETE|DO) '";
+                    WHERE datname = current_database() AND wait_event = 'PgSleep' AND query ~ '^(BEGIN;|DO) '";
     eventually("the deletion and its watcher", || rig.value(sleeping) == "2");
     prune
 }

@@ -1,5 +1,7 @@
 //! Stores the audit trail in `walpost.history`.
 
+pub(crate) mod deletes;
+
 use serde::Serialize;
 use tokio_postgres::Row;
 use walpost_core::time::Timestamp;
@@ -8,38 +10,11 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
-use crate::retention::prune::LOCK_KEY;
-use crate::statistics::RESET_AT;
 
 const FORMAT_VERSION: i32 = 1;
 
 /// Ends the subject of an operation that was asked to stop. Its progress must stay as it is for earlier releases.
 const STOPPED: &str = ", stopped by a signal";
-
-/// The operation by which an operator acknowledges deletes. Its subject is the table.
-pub const ACCEPT_DELETES: &str = "repair --accept-deletes";
-
-/// The fields of an entry's [`Removal`].
-const RELATION: &str = "(progress ->> 'relation')::oid";
-const UNCOUNTED: &str = "coalesce((progress ->> 'uncounted')::int8, 0)";
-
-/// How the events of a prune or an acknowledgement relate to a table's counter of deletes. It is the entry's progress, so
-/// the names are part of a stored format. Without it, the entry counts in full for the table that has its name.
-#[derive(Debug, Clone, Copy, Serialize)]
-pub struct Removal {
-    /// The OID of the table, whose counter survives a rename but not a replacement.
-    pub relation: u32,
-    /// By how many the events exceed the growth of that counter.
-    pub uncounted: u64,
-}
-
-impl Removal {
-    /// Returns it as an entry's progress.
-    #[must_use]
-    pub fn to_json(self) -> String {
-        serde_json::json!(self).to_string()
-    }
-}
 
 /// An operation that is about to start.
 #[derive(Debug, Clone, Copy)]
@@ -114,41 +89,33 @@ pub async fn update(
     session.execute_batch(&statements).await
 }
 
+/// Ends an operation whose events a [`DeleteRecorder`](deletes::DeleteRecorder) has recorded.
+///
+/// # Errors
+/// The table cannot be written.
+pub async fn end(session: &Session, id: i64, is_finished: bool) -> Result<(), Error> {
+    let statements = format!(
+        "{BACKGROUND_WRITE};
+         UPDATE walpost.history SET events = coalesce(events, 0), finished_at = CASE WHEN {is_finished} THEN now() END
+         WHERE id = {id}"
+    );
+    session.execute_batch(&statements).await
+}
+
 /// Adds a round of a recurring operation to its entry of this UTC day.
 ///
 /// # Errors
 /// The table cannot be written.
-pub async fn add_to_today(
-    session: &Session,
-    start: Start<'_>,
-    events: u64,
-    removal: Option<Removal>,
-) -> Result<(), Error> {
-    // A reset of the statistics begins a new entry, because only the later rounds explain their deletes.
-    let query = format!(
-        "SELECT max(id) FROM walpost.history
-         WHERE (relay, operation, subject) = ($1, $2, $3) AND started_at >= date_trunc('day', now(), 'UTC')
-           AND ({RESET_AT}) NOT BETWEEN started_at AND now() AND {RELATION} IS NOT DISTINCT FROM $4"
-    );
-    let relation = removal.map(|removal| removal.relation);
-    let today = session.query_one(&query, &[&start.relay, &start.operation, &start.subject, &relation]).await?;
-    let id = match field(&today, 0)? {
+pub async fn add_to_today(session: &Session, start: Start<'_>, events: u64) -> Result<(), Error> {
+    let query = "SELECT max(id) FROM walpost.history
+                 WHERE (relay, operation, subject) = ($1, $2, $3) AND started_at >= date_trunc('day', now(), 'UTC')";
+    let id = match session.query_value(query, &[&start.relay, &start.operation, &start.subject]).await? {
         Some(id) => id,
         None => begin(session, start).await?,
     };
-    let progress = match removal {
-        Some(Removal { relation, uncounted }) => {
-            format!("jsonb_build_object('relation', {relation}, 'uncounted', {UNCOUNTED} + {uncounted})")
-        }
-        None => "NULL".to_owned(),
-    };
-    let pruned_before = optional_time(start.pruned_before);
     let statements = format!(
         "{BACKGROUND_WRITE};
-         UPDATE walpost.history
-         SET events = coalesce(events, 0) + {events}, finished_at = now(), progress = {progress},
-             pruned_before = greatest(pruned_before, {pruned_before})
-         WHERE id = {id}"
+         UPDATE walpost.history SET events = coalesce(events, 0) + {events}, finished_at = now() WHERE id = {id}"
     );
     session.execute_batch(&statements).await
 }
@@ -205,37 +172,6 @@ pub async fn failures(session: &Session, relay: &str, operation: &str, progress:
         *failures.get_or_insert(0) += i64::from(!entry(&row)?.was_stopped);
     }
     Ok(failures)
-}
-
-/// Returns how many of the deletes in a table's statistics the prunes and [acknowledgements](ACCEPT_DELETES) account for.
-/// The result is negative if a prune has dropped a partition with deletes that nothing explained.
-///
-/// # Errors
-/// The table cannot be read.
-pub async fn explained_deletes(session: &Session, table: &str, oid: u32) -> Result<i64, Error> {
-    let query = format!(
-        "SELECT coalesce(sum(events - {UNCOUNTED}), 0)::int8 FROM walpost.history
-         WHERE (pruned_before IS NOT NULL OR operation = '{ACCEPT_DELETES}')
-           AND coalesce({RELATION} = $2, starts_with(subject, $1 || ', '))
-           AND coalesce(finished_at, started_at) >= ({RESET_AT})"
-    );
-    session.query_value(&query, &[&table, &oid]).await
-}
-
-/// Returns whether `walpost prune` is removing rows of a table. Its entry gets its count only at the end. That of a
-/// killed prune never does, but its lock is gone.
-///
-/// # Errors
-/// The table cannot be read.
-pub async fn is_being_pruned(session: &Session, table: &str, oid: u32) -> Result<bool, Error> {
-    let query = format!(
-        "SELECT EXISTS (
-             SELECT FROM walpost.history, pg_locks
-             WHERE operation = 'prune' AND starts_with(subject, $2 || ', ') AND events IS NULL
-               AND locktype = 'advisory' AND objsubid = 1 AND (classid::int8 << 32 | objid::int8) = {LOCK_KEY}
-               AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))"
-    );
-    session.query_value(&query, &[&oid, &table]).await
 }
 
 /// Returns the newest entry of a relay's operation whose subject starts with this text.

@@ -77,6 +77,7 @@ pub mod sessions {
 
 /// The audit trail.
 pub mod history {
+    pub use crate::history::deletes::*;
     pub use crate::history::*;
 }
 
@@ -161,7 +162,8 @@ pub mod retention {
         Obstacle, Upcoming, can_drop, drop_watched, obstacle, owner_without_usage, upcoming, watch,
     };
     pub use crate::retention::proof::{Confirmed, Proof};
-    pub use crate::retention::prune::{counted_deletes, pruner, try_lock, unlock, unmatched_dead_letters};
+    pub use crate::retention::prune::batch::{Batch, Deletion};
+    pub use crate::retention::prune::{pruner, try_lock, unlock, unmatched_dead_letters};
     pub use crate::retention::side_effects::{SideEffects, cascading_key};
 }
 

@@ -11,7 +11,6 @@ use walpost_postgres::internal::sample::ValueSearch;
 use walpost_postgres::internal::table_shape;
 
 use super::{Checked, Context, User, is_error};
-use crate::operations::history;
 use crate::operations::profile::Profile;
 use crate::operations::rows::changes::Changes;
 use crate::operations::rows::tables::{self, time_column};
@@ -147,7 +146,8 @@ pub(super) async fn deletes(context: &Context) -> Checked {
             continue;
         }
         let changes = Changes::read(sql, &context.configured, &outbox.table).await?;
-        let remedy = match (changes.deleted(sql, &outbox.table, 0).await?, context.configured.rows_are_kept()) {
+        let deleted = changes.deleted(sql, &outbox.table, 0).await?;
+        let remedy = match (deleted, context.configured.rows_are_kept()) {
             (Deleted::No | Deleted::Unknown, _) | (Deleted::Pruned, true) => continue,
             (Deleted::Pruned, false) => Hint::new("if only walpost removes rows, set guard.rows_are_kept = true"),
             (Deleted::Unexplained, _) => Hint::new(
@@ -158,13 +158,8 @@ pub(super) async fn deletes(context: &Context) -> Checked {
         };
         let message = "rows have been deleted. The stream still has them, but if the slot is lost, a fill cannot \
                        publish a row that is gone";
-        // An interrupted round of retention leaves no count, so beside prunes, the surplus may be walpost's own.
-        let is_certain = history::pruned_before(sql, &outbox.table).await?.is_none();
-        let severity = if is_certain && context.configured.source().fills_lost_slot() {
-            Severity::Warning
-        } else {
-            Severity::Note
-        };
+        let is_harmful = deleted == Deleted::Unexplained && context.configured.source().fills_lost_slot();
+        let severity = if is_harmful { Severity::Warning } else { Severity::Note };
         findings.push(Finding::new(
             severity,
             codes::OUTBOX_ROWS_DELETED,

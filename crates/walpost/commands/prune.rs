@@ -28,6 +28,9 @@ use crate::operations::schema_check::local_time;
 use crate::operations::{long_reads, orphaned_dlq, slot_copy, updates};
 use crate::progress;
 
+/// How long to wait for a transaction that keeps a partition or a batch.
+const LOCK_WAIT: Duration = Duration::from_secs(15);
+
 /// The options of `walpost prune`.
 #[derive(Debug)]
 pub(crate) struct Prune {
@@ -59,6 +62,7 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
         archive,
         outbox: options.outbox.as_ref(),
         includes_unproven: options.includes_unproven,
+        lock_wait: LOCK_WAIT,
     };
     validate(&settings, request)?;
     let audit = Audit::new(&settings, options.note.as_deref(), &[]);
@@ -119,11 +123,12 @@ async fn run_polled(
     print_count(&polled.outbox.table, count, target.cutoff);
     if is_agreed {
         let entry = audit.begin_prune(&polled.outbox.table, request).await;
+        let recorder = entry.recorder(&target.sql, target.oid).await?;
         let bar = progress::start("removing rows", Some(count));
-        let rows = target.prune(polled.settings, |rows| bar.set_position(rows)).await;
-        entry.end(bar.position(), rows.is_ok()).await;
+        let rows = target.prune(polled.settings, recorder, |rows| bar.set_position(rows)).await;
+        entry.end_recorded(rows.is_ok()).await;
         drop(bar);
-        print_removed(Pruned { rows: rows?, ..Pruned::default() }, request);
+        print_removed(Pruned { rows: rows?, partitions: 0 }, request);
     }
     Ok(())
 }
@@ -168,13 +173,9 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
         if is_agreed {
             let entry = audit.begin_prune(target.name(), request).await;
             let bar = progress::start("removing rows", Some(tally.published.unsigned_abs()));
-            let mut removed = Pruned::default();
-            let pruning = target.prune(&sql, settings, |done| {
-                bar.set_position(done.rows);
-                removed = done;
-            });
-            let pruned = pruning.await;
-            entry.end_prune(removed, pruned.is_ok()).await;
+            let recorder = entry.recorder(&sql, target.table.id).await?;
+            let pruned = target.prune(&sql, settings, &recorder, |done| bar.set_position(done.rows)).await;
+            entry.end_recorded(pruned.is_ok()).await;
             drop(bar);
             print_removed(pruned?, request);
         }
@@ -187,7 +188,7 @@ fn print_count(table: &TableName, count: u64, cutoff: Option<Timestamp>) {
     report!("{table}: {} to remove (published{age})", counted(count, "row"));
 }
 
-fn print_removed(Pruned { rows, partitions, .. }: Pruned, request: Request<'_>) {
+fn print_removed(Pruned { rows, partitions }: Pruned, request: Request<'_>) {
     let dropped = (partitions > 0).then(|| format!(", and dropped {}", counted(partitions, "partition")));
     let archived = request.archive.map(|directory| format!(" after archiving them in {}", directory.display()));
     report!("  removed {}{}{}", counted(rows, "row"), archived.unwrap_or_default(), dropped.unwrap_or_default());

@@ -12,7 +12,7 @@ use walpost_core::internal::{Diagnostic, Finding, Severity, codes};
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::history::{self, Removal, Start};
+use walpost_postgres::internal::history::{self, Account, DeleteRecorder, Start};
 use walpost_postgres::internal::objects::RelayTable;
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
@@ -44,7 +44,7 @@ pub(crate) struct Entry {
     /// `None` if it could not be written.
     pub(crate) id: Option<i64>,
     /// The progress that stays in the entry when the operation ends.
-    pub(super) progress: Option<String>,
+    progress: Option<String>,
 }
 
 impl<'a> Audit<'a> {
@@ -60,17 +60,17 @@ impl<'a> Audit<'a> {
 
     /// Records a backfill that has finished.
     pub(crate) async fn add_backfill(&self, backfill: &Backfill, rows: u64) {
-        self.add_to_today(self.start(BACKFILL, &backfill_subject(backfill)), rows, None).await;
+        self.add_to_today(self.start(BACKFILL, &backfill_subject(backfill)), rows).await;
     }
 
     /// Records work of the running relay, which has already warned about a missing table.
-    pub(crate) async fn add_to_today(&self, start: Start<'_>, events: u64, removal: Option<Removal>) {
+    pub(crate) async fn add_to_today(&self, start: Start<'_>, events: u64) {
         let add = async {
             let sql = connect(self.settings.connection()).await?;
             if !RelayTable::History.is_usable(&sql).await? {
                 return Ok(());
             }
-            history::add_to_today(&sql, start, events, removal).await
+            history::add_to_today(&sql, start, events).await
         };
         if let Err(error) = add.await {
             let warning = not_recorded().cause(chain(&error));
@@ -118,10 +118,27 @@ impl Entry {
         let progress = self.progress.as_deref();
         let update =
             async { history::update(&connect(&self.connection).await?, id, events, progress, is_finished).await };
-        if let Err(error) = update.await {
-            let what = format!("entry {id} of walpost.history lacks the result of this operation");
-            output::warning(&Diagnostic::new(codes::HISTORY_NOT_RECORDED, what).cause(chain(&error)));
-        }
+        warn_if_unrecorded(id, update.await);
+    }
+
+    /// Returns what adds the deletes in the table with this OID to the entry, in their own transactions.
+    pub(crate) async fn recorder(&self, sql: &sql::Session, table: u32) -> Result<DeleteRecorder, PostgresError> {
+        let Some(id) = self.id else { return Ok(DeleteRecorder::default()) };
+        DeleteRecorder::new(sql, Account::Entry(id), table).await
+    }
+
+    /// Like [`end`](Self::end), for an operation whose [recorder](Self::recorder) has added the events.
+    pub(crate) async fn end_recorded(&self, is_finished: bool) {
+        let Some(id) = self.id else { return };
+        let update = async { history::end(&connect(&self.connection).await?, id, is_finished).await };
+        warn_if_unrecorded(id, update.await);
+    }
+}
+
+fn warn_if_unrecorded(id: i64, result: Result<(), PostgresError>) {
+    if let Err(error) = result {
+        let what = format!("entry {id} of walpost.history lacks the result of this operation");
+        output::warning(&Diagnostic::new(codes::HISTORY_NOT_RECORDED, what).cause(chain(&error)));
     }
 }
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod archive;
 mod audit;
+mod locks;
 mod other_readers;
 mod poll;
 mod target;
@@ -32,7 +33,7 @@ use walpost_postgres::internal::objects::RelayTable;
 use walpost_postgres::internal::reads::earliest_from;
 use walpost_postgres::internal::retention::Obstacle;
 use walpost_postgres::internal::retention::{self, Confirmed, OtherRelay, Proof, SideEffects, Upcoming};
-use walpost_postgres::retention::{Criteria, Removed, may_delete, partitions};
+use walpost_postgres::retention::{Criteria, may_delete, partitions};
 use walpost_postgres::snapshot::{Table, Time};
 
 use crate::config::Settings;
@@ -60,12 +61,14 @@ pub(crate) struct Request<'a> {
     pub(crate) outbox: Option<&'a TableName>,
     /// Whether an operator also gives up the rows that may never have been sent.
     pub(crate) includes_unproven: bool,
+    /// How long to try again while another transaction's lock keeps a partition or a batch.
+    pub(crate) lock_wait: Duration,
 }
 
 impl<'a> Request<'a> {
     /// Requests the published rows of all outboxes.
     pub(crate) fn of(older_than: Duration, archive: Option<&'a Path>) -> Self {
-        Self { older_than, by: None, archive, outbox: None, includes_unproven: false }
+        Self { older_than, by: None, archive, outbox: None, includes_unproven: false, lock_wait: Duration::ZERO }
     }
 }
 
@@ -82,11 +85,6 @@ pub(crate) struct Settled {
 pub(crate) struct Pruned {
     pub(crate) rows: u64,
     pub(crate) partitions: u64,
-    /// The OID of the table, in WAL mode.
-    pub(crate) relation: Option<u32>,
-    /// How many of the rows that this and earlier prunes have recorded are not, or no longer, in the table's counter of
-    /// deletes. They must not excuse the deletes of others.
-    pub(crate) uncounted: u64,
 }
 
 /// Inspects each outbox table, and returns it or the reason why it must not be pruned.
@@ -235,18 +233,6 @@ async fn require_delete(sql: &sql::Session, outbox: &Outbox) -> Result<(), Setup
     Err(CommandError::with_message(Exit::SourceRefused, message).into())
 }
 
-/// Reads all rows of a batch, archives them if there is an archive, and returns their number.
-async fn consume(mut removed: Removed, archive: Option<&Archive>) -> Result<u64, SetupError> {
-    if let Some(archive) = archive {
-        return Ok(archive.write(removed).await?.rows);
-    }
-    let mut rows = 0;
-    while removed.next().await?.is_some() {
-        rows += 1;
-    }
-    Ok(rows)
-}
-
 fn cascade_error(table: &TableName) -> SetupError {
     let message = format!(
         "[prune_cascade] cannot prune {table}: deleting its published rows also deletes or changes other outbox rows, \
@@ -310,6 +296,7 @@ impl Inspector<'_> {
             side_effects: self.side_effects.clone(),
             cutoff: has_cutoff.then_some(cutoff),
             other_relays,
+            lock_wait: request.lock_wait,
             partitions_before: drops_partitions.then_some(cutoff),
         })
     }

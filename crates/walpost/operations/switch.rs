@@ -279,7 +279,7 @@ pub(crate) async fn apply_discards(
         );
         let audit = Audit::new(settings, None, &[]);
         let subject = format!("{}, dropped and erased rows marked as sent", outbox.table);
-        audit.add_to_today(audit.start("switch to poll mode", &subject), rows, None).await;
+        audit.add_to_today(audit.start("switch to poll mode", &subject), rows).await;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Prunes the outbox tables while the relay streams, as `[retention]` says.
 //!
 //! It runs on its own thread, so that compressing and syncing an archive cannot delay events. Each batch is one
-//! transaction, so the process may exit at any time without waiting for it.
+//! transaction that also records its count, so the process may exit at any time without waiting for it.
 
 mod warnings;
 
@@ -94,10 +94,9 @@ async fn last_operation(settings: &Settings) -> Result<Option<i64>, PostgresErro
 
 async fn polled_round(polled: Polled<'_>, request: Request<'_>) -> Result<(), SetupError> {
     let target = PolledTarget::open(polled, request).await?;
-    let mut removed = Pruned::default();
-    let pruned = target.prune(polled.settings, |rows| removed.rows = rows).await;
-    Audit::new(polled.settings, None, &[]).add_retention(&polled.outbox.table, request, removed).await;
-    let rows = pruned?;
+    let audit = Audit::new(polled.settings, None, &[]);
+    let recorder = audit.retention_recorder(&target.sql, &polled.outbox.table, target.oid, request).await?;
+    let rows = target.prune(polled.settings, recorder, drop).await?;
     if rows > 0 {
         tracing::info!(code = "pruned", table = %polled.outbox.table, rows, partitions = 0, "removed published rows");
     }
@@ -162,10 +161,9 @@ async fn prune_table(
     request: Request<'_>,
 ) -> Result<Tally, SetupError> {
     target.lock(sql, || tracing::debug!(table = %target.name(), "waiting for another prune")).await?;
-    let mut removed = Pruned::default();
-    let pruned = target.prune(sql, settings, |done| removed = done).await;
-    Audit::new(settings, None, &[]).add_retention(target.name(), request, removed).await;
-    let Pruned { rows, partitions, .. } = pruned?;
+    let audit = Audit::new(settings, None, &[]);
+    let recorder = audit.retention_recorder(sql, target.name(), target.table.id, request).await?;
+    let Pruned { rows, partitions } = target.prune(sql, settings, &recorder, drop).await?;
     if rows + partitions > 0 {
         tracing::info!(code = "pruned", table = %target.name(), rows, partitions, "removed published rows");
     }

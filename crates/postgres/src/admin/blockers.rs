@@ -59,3 +59,28 @@ pub async fn blockers(session: &Session, outboxes: &[&TableName], blocked: Block
     }
     Ok(blockers)
 }
+
+/// A transaction that has a lock of any kind on a table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LockHolder {
+    /// Its process. 0 stands for a prepared transaction.
+    pub pid: i32,
+    /// Distinguishes the transaction from the next one of the same process.
+    transaction: String,
+}
+
+/// Returns the other transactions that have a lock on the table with this OID, or on one of its partitions.
+pub async fn lock_holders(session: &Session, table: u32) -> Result<Vec<LockHolder>, Error> {
+    let query = format!(
+        "SELECT DISTINCT coalesce(pid, 0) AS pid, virtualtransaction AS transaction FROM pg_locks
+         WHERE granted AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+           AND relation IN ({}) AND pid IS DISTINCT FROM pg_backend_pid()
+         ORDER BY 1, 2",
+        partition_tree("$1::oid")
+    );
+    let mut holders = Vec::new();
+    for row in session.query(&query, &[&table]).await? {
+        holders.push(LockHolder { pid: field(&row, "pid")?, transaction: field(&row, "transaction")? });
+    }
+    Ok(holders)
+}

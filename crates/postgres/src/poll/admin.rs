@@ -12,6 +12,7 @@ use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{Session, TextRow};
+use crate::history::deletes::DeleteRecorder;
 use crate::xid;
 
 /// Matches the messages that report a closed topic.
@@ -278,7 +279,22 @@ impl PolledTable {
     /// # Errors
     /// The statement failed.
     pub async fn drop_blocking(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
-        changed(&self.sql, session, &format!("DELETE FROM {} WHERE {}", self.sql.table, self.is_selected(filter))).await
+        self.drop_and_record(session, filter, &DeleteRecorder::default()).await
+    }
+
+    /// Unstable. Like [`drop_blocking`](Self::drop_blocking), and records the count in the same transaction.
+    ///
+    /// # Errors
+    /// The statement failed.
+    #[doc(hidden)]
+    pub async fn drop_and_record(
+        &self,
+        session: &Session,
+        filter: &Filter,
+        recorder: &DeleteRecorder,
+    ) -> Result<u64, Error> {
+        let delete = recorder.around(&format!("DELETE FROM {} WHERE {}", self.sql.table, self.is_selected(filter)));
+        self.sql.change_rows(session, &delete).await?.first().map_or(Ok(0), |row| row.number(0))
     }
 
     async fn make_ready(&self, session: &Session, condition: &str) -> Result<u64, Error> {

@@ -9,6 +9,7 @@ use super::PolledTable;
 use super::sql::{Sql, array};
 use crate::client::error::Error;
 use crate::client::sql::{Results, Session, field};
+use crate::history::deletes::DeleteRecorder;
 use crate::retention::Removed;
 
 /// A batch ends with the row that brings its JSON to this size.
@@ -27,6 +28,7 @@ pub struct Pruning<'a> {
     fitting_rows: u64,
     /// The lowest and the highest ID to remove. Without them, a batch could walk the primary key through all other rows.
     bounds: Option<(i64, i64)>,
+    recorder: DeleteRecorder,
 }
 
 impl PolledTable {
@@ -51,11 +53,19 @@ impl PolledTable {
             versions: Vec::new(),
             fitting_rows: u64::MAX,
             bounds: None,
+            recorder: DeleteRecorder::default(),
         }
     }
 }
 
 impl Pruning<'_> {
+    /// Unstable. Makes each batch record its count.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recorded_by(self, recorder: DeleteRecorder) -> Self {
+        Self { recorder, ..self }
+    }
+
     /// Counts the rows to remove.
     ///
     /// # Errors
@@ -146,15 +156,11 @@ impl Pruning<'_> {
         let versions = array(self.versions.iter().copied());
         // The subqueries hide the size of the arrays from the planner, which then always hashes them.
         let is_unchanged = self.sql.is_among(&format!("SELECT unnest((SELECT {ids})), unnest((SELECT {versions}))"));
-        let statements = format!(
-            "SET LOCAL lock_timeout = '1s'; {prepare_triggers};
-             WITH deleted AS (
-                 DELETE FROM {table} WHERE {is_unchanged} AND {id} = ANY (ARRAY(
-                     SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED))
-                 RETURNING 1)
-             SELECT count(*) FROM deleted;
-             COMMIT"
-        );
+        let delete = self.recorder.around(&format!(
+            "DELETE FROM {table} WHERE {is_unchanged} AND {id} = ANY (ARRAY(
+                 SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED))"
+        ));
+        let statements = format!("SET LOCAL lock_timeout = '1s'; {prepare_triggers}; {delete}; COMMIT");
         self.session.text_row(&statements).await?.number(0)
     }
 }

@@ -1,5 +1,7 @@
 //! Counts and removes the expired rows of one outbox that are proven to be published.
 
+pub(crate) mod batch;
+
 use walpost_core::internal::continuity::{self, OutboxFacts};
 use walpost_core::internal::rows::{Facts, Reason, State};
 use walpost_core::time::Timestamp;
@@ -14,6 +16,7 @@ use super::side_effects::SideEffects;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Results, Session, field};
+use crate::history::deletes::PRUNE_LOCK;
 use crate::horizon;
 use crate::row_state::StateSql;
 use crate::snapshot::{Table, Time};
@@ -88,8 +91,7 @@ pub struct Pruner<'a> {
     is_expired: String,
     state: String,
     is_released: String,
-    /// The statements that start the transaction of a deletion.
-    before_delete: String,
+    side_effects: Option<SideEffects>,
 }
 
 impl<'a> Pruner<'a> {
@@ -193,15 +195,8 @@ impl<'a> Pruner<'a> {
         }
         let column = |index: usize| found.iter().map(|row| field(row, index)).collect::<Result<Vec<&str>, Error>>();
         let returned = if as_json { "row_to_json(o.*)::text" } else { "''::text" };
-        // Another row may have taken the place of one that was found, so all conditions apply again.
-        let delete = format!(
-            "DELETE FROM {} WHERE o.ctid = ANY ($1::text[]::tid[]) AND {} = ANY ($2::text[]) AND {} RETURNING \
-             {returned}",
-            self.target,
-            self.id,
-            self.is_prunable()
-        );
-        self.session.execute_batch(&format!("BEGIN; SET LOCAL lock_timeout = '10s'; {}", self.before_delete)).await?;
+        let delete = format!("DELETE FROM {} RETURNING {returned}", self.found_rows("$1", "$2"));
+        self.session.execute_batch("BEGIN; SET LOCAL lock_timeout = '10s'").await?;
         self.session.stream(&delete, &[&column(0)?, &column(1)?]).await.map(|rows| Some(Removed(rows)))
     }
 
@@ -211,6 +206,16 @@ impl<'a> Pruner<'a> {
     /// The session has ended.
     pub async fn commit(&self) -> Result<(), Error> {
         self.session.execute_batch("COMMIT").await
+    }
+
+    /// Returns the table and the condition for the rows that were found at these places and with these IDs. Another row
+    /// may have taken the place of one, so all conditions apply again.
+    fn found_rows(&self, places: &str, ids: &str) -> String {
+        let Self { target, id, .. } = self;
+        let is_prunable = self.is_prunable();
+        format!(
+            "{target} WHERE o.ctid = ANY ({places}::text[]::tid[]) AND {id} = ANY ({ids}::text[]) AND {is_prunable}"
+        )
     }
 
     fn is_prunable(&self) -> String {
@@ -247,8 +252,7 @@ pub fn pruner<'a>(
         is_expired: criteria.cutoff.map_or("true".to_owned(), |cutoff| table.time.compared("<", cutoff)),
         state: state.filtered(table.filter.as_deref()).number(),
         is_released,
-
-        before_delete: side_effects.map(SideEffects::start).unwrap_or_default(),
+        side_effects: side_effects.cloned(),
         criteria,
     }
 }
@@ -270,22 +274,12 @@ pub async fn unmatched_dead_letters(session: &Session, table: &Table, criteria: 
     session.query_value(&query, &[&criteria.dead_letters]).await
 }
 
-/// Returns the deletes that the statistics have counted in a partition. Dropping it takes them out of the table's total.
-///
-/// # Errors
-/// The session has ended.
-pub async fn counted_deletes(session: &Session, partition: &Partition) -> Result<u64, Error> {
-    session.query_value("SELECT pg_stat_get_tuples_deleted($1)", &[&partition.id]).await.map(i64::unsigned_abs)
-}
-
-pub(crate) const LOCK_KEY: &str = "hashtextextended('walpost prune of ' || $1::oid::text, 0)";
-
 /// Takes the session-level lock that excludes other prunes of the table with this OID, if it is free.
 ///
 /// # Errors
 /// The session has ended.
 pub async fn try_lock(session: &Session, table: u32) -> Result<bool, Error> {
-    session.query_value(&format!("SELECT pg_try_advisory_lock({LOCK_KEY})"), &[&table]).await
+    session.query_value(&format!("SELECT pg_try_advisory_lock({PRUNE_LOCK})"), &[&table]).await
 }
 
 /// Releases that lock.
@@ -293,5 +287,5 @@ pub async fn try_lock(session: &Session, table: u32) -> Result<bool, Error> {
 /// # Errors
 /// The session has ended.
 pub async fn unlock(session: &Session, table: u32) -> Result<(), Error> {
-    session.query(&format!("SELECT pg_advisory_unlock({LOCK_KEY})"), &[&table]).await.map(drop)
+    session.query(&format!("SELECT pg_advisory_unlock({PRUNE_LOCK})"), &[&table]).await.map(drop)
 }

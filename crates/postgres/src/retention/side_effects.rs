@@ -39,38 +39,20 @@ impl SideEffects {
         Ok(Self { tables: format!("'{{{tables}}}'::oid[]") })
     }
 
-    /// Returns the statements to run at the start of the transaction. The server's counters may still include earlier
-    /// transactions, so these statements note them.
-    pub(crate) fn start(&self) -> String {
+    /// Returns the condition that the session's [changed rows](Self::changed_rows) may be more than `expected`.
+    pub(crate) fn exceed(&self, expected: &str) -> String {
+        // Bit 8 of tgtype stands for DELETE. Foreign keys are triggers too.
         format!(
-            "SET CONSTRAINTS ALL IMMEDIATE; SELECT set_config('walpost.changed_rows', {}::text, true)",
-            self.count()
+            "CASE WHEN current_setting('track_counts')::bool THEN {count} > {expected}
+                  ELSE EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY ({tables}) AND tgtype & 8 = 8
+                                   AND tgname <> 'walpost_deleted') END",
+            count = self.changed_rows(),
+            tables = self.tables
         )
     }
 
-    /// Returns whether the open transaction may have changed more than this many rows.
-    ///
-    /// # Errors
-    /// The session has ended.
-    pub async fn exceed(&self, session: &Session, deleted: u64) -> Result<bool, Error> {
-        // Bit 8 of tgtype stands for DELETE. Foreign keys are triggers too.
-        let query = format!(
-            "SELECT CASE WHEN current_setting('track_counts')::bool
-                         THEN {count} - current_setting('walpost.changed_rows')::int8 > {deleted}
-                         ELSE EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY ({tables}) AND tgtype & 8 = 8
-                                          AND tgname <> 'walpost_deleted') END",
-            count = self.count(),
-            tables = self.tables
-        );
-        let mut rows = session.stream(&query, &[]).await?;
-        let mut is_exceeded = true;
-        while let Some(row) = rows.next().await? {
-            is_exceeded = field(&row, 0)?;
-        }
-        Ok(is_exceeded)
-    }
-
-    fn count(&self) -> String {
+    /// Returns an expression for the rows that the session has deleted or updated. It may include earlier transactions.
+    pub(crate) fn changed_rows(&self) -> String {
         format!(
             "(SELECT coalesce(sum(pg_stat_get_xact_tuples_deleted(id) + pg_stat_get_xact_tuples_updated(id)), 0)
               FROM unnest({}) AS id)",

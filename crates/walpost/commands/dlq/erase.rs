@@ -236,10 +236,10 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
         return Ok(());
     }
     let history = options.begin(polled.settings, &ids).await;
-    let erased = poll::delete(&sql, polled.settings, &table, &filter, true).await?;
+    let erased = poll::delete(&sql, polled.settings, &table, &filter, true, &history).await?;
     report!("erased {}", counted(erased, "row"));
     let (failed, parked) = table.count_blocking(&sql, &filter).await?;
-    history.end(erased, failed + parked == 0).await;
+    history.end_recorded(failed + parked == 0).await;
     if failed + parked > 0 {
         let message = format!(
             "[dlq_erase_incomplete] cannot erase {}: they failed or were parked during the deletion, or a trigger or \

@@ -21,7 +21,7 @@ use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::hint::command;
 use crate::operations::error::SetupError;
-use crate::operations::history::Audit;
+use crate::operations::history::{self, Audit};
 use crate::operations::polled::{Polled, keeps_order, require_wal};
 use crate::output;
 
@@ -40,20 +40,22 @@ pub(super) fn warn_about_retrying(rows: u64) {
     }
 }
 
-/// Records the rows that match a filter as dropped or erased, deletes them, and returns their number.
+/// Records the rows that match a filter as dropped or erased, deletes them, and returns their number. The
+/// entry of the audit trail gets that number too.
 pub(super) async fn delete(
     sql: &sql::Session,
     settings: &Settings,
     table: &PolledTable,
     filter: &Filter,
     is_erased: bool,
+    entry: &history::Entry,
 ) -> Result<u64, SetupError> {
     let name = &table.outbox().table;
     let oid = repair::outbox(sql, name).await?.map_or(0, |outbox| outbox.id);
     let ids = table.blocking(sql, filter).await?.into_iter().filter_map(|row| row.event_id);
     let rows: Vec<DroppedRow> = ids.map(|id| DroppedRow::deleted(oid, name, id, is_erased)).collect();
     drop_owner(settings).record(sql, &rows).await?;
-    Ok(table.drop_blocking(sql, filter).await?)
+    Ok(table.drop_and_record(sql, filter, &entry.recorder(sql, oid).await?).await?)
 }
 
 /// One line of `dlq list --json`. The fields mean the same as in WAL mode.
@@ -203,8 +205,8 @@ impl Admin<'_> {
         let ids: Vec<i64> = first.iter().map(|row| row.id).collect();
         let entry = audit::begin(audit, mark, filter, &ids).await;
         if mark == Mark::Drop {
-            let count = delete(&self.sql, self.settings, &self.table, filter, false).await?;
-            entry.finish(count).await;
+            let count = delete(&self.sql, self.settings, &self.table, filter, false, &entry).await?;
+            entry.end_recorded(true).await;
             report!(
                 "deleted {}; a running relay now publishes any parked rows with the same key",
                 counted(count, "row")

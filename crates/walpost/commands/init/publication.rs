@@ -220,16 +220,15 @@ fn harm_of(change: PublicationChange) -> &'static str {
 /// Explains why the server has rejected the change.
 fn rejection(error: &PostgresError, change: PublicationChange, command: &str) -> CommandError {
     const INSUFFICIENT_PRIVILEGE: &str = "42501";
-    const LOCK_NOT_AVAILABLE: &str = "55P03";
     match error.sqlstate() {
         Some(INSUFFICIENT_PRIVILEGE) if change.is_replacement() => {
             refusal(codes::PUBLICATION_CHANGE_DENIED, chain(error), as_administrator(command))
         }
-        Some(LOCK_NOT_AVAILABLE) => {
+        _ if error.is_lock_timeout() => {
             let failure = Diagnostic::new(codes::WAITING_FOR_LOCK, "nothing was changed")
                 .cause("another session has locked an outbox or the publication")
                 .hint(Hint::new("when its migration or maintenance has finished, run: ").walpost(command));
-            CommandError::because(Exit::of_source(error.class()), failure)
+            CommandError::because(Exit::Unreachable, failure)
         }
         _ => error.into(),
     }

@@ -1,7 +1,7 @@
 //! `walpost repair --accept-deletes`: records that the rows which others have deleted so far had been published.
 
 use walpost_core::internal::{Finding, Hint, codes};
-use walpost_postgres::internal::history::{self, ACCEPT_DELETES, Removal};
+use walpost_postgres::internal::history::{self, ACCEPT_DELETES, Account, DeleteRecorder};
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::commands::{Outcome, counted};
@@ -35,8 +35,9 @@ pub(crate) async fn accept_deletes(settings: Settings, is_agreed: bool, note: Op
         let rows = counted(unexplained, "deleted row");
         if is_agreed {
             let id = history::begin(sql, audit.start(ACCEPT_DELETES, &table)).await?;
-            let removal = Removal { relation: changes.relation(), uncounted: 0 };
-            history::update(sql, id, unexplained, Some(&removal.to_json()), true).await?;
+            let recorder = DeleteRecorder::new(sql, Account::Entry(id), changes.relation()).await?;
+            recorder.add(sql, unexplained, unexplained.cast_signed()).await?;
+            history::end(sql, id, true).await?;
             report!("{table}: accepted {rows}. walpost reports any later delete again.");
         } else {
             report!("{table}: no prune accounts for {rows}. If no application deletes rows routinely, add --yes.");

@@ -1,9 +1,12 @@
 //! Records prunes in the audit trail.
 
 use walpost_core::table::TableName;
-use walpost_postgres::internal::history::{Removal, Start};
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::history::{Account, DeleteRecorder, Start};
+use walpost_postgres::internal::objects::RelayTable;
 
-use super::{Pruned, Request};
+use super::Request;
 use crate::operations::history::{Audit, Entry};
 use crate::wall_clock::wall_clock;
 
@@ -12,29 +15,24 @@ impl Audit<'_> {
         self.write(self.prune_start("prune", &prune_subject(table, request), request)).await
     }
 
-    /// Adds a round of `[retention]` to the entry of this day.
-    pub(crate) async fn add_retention(&self, table: &TableName, request: Request<'_>, pruned: Pruned) {
-        if pruned.rows + pruned.uncounted > 0 {
-            let subject = prune_subject(table, request);
-            self.add_to_today(self.prune_start("retention", &subject, request), pruned.rows, removal(pruned)).await;
+    /// Returns what adds a round of `[retention]` to the entry of this day. The relay has warned about a missing table.
+    pub(crate) async fn retention_recorder(
+        &self,
+        sql: &sql::Session,
+        table: &TableName,
+        oid: u32,
+        request: Request<'_>,
+    ) -> Result<DeleteRecorder, PostgresError> {
+        if !RelayTable::History.is_usable(sql).await? {
+            return Ok(DeleteRecorder::default());
         }
+        let subject = prune_subject(table, request);
+        DeleteRecorder::new(sql, Account::Daily(self.prune_start("retention", &subject, request)), oid).await
     }
 
     fn prune_start<'s>(&'s self, operation: &'s str, subject: &'s str, request: Request<'_>) -> Start<'s> {
         Start { pruned_before: Some(wall_clock().before(request.older_than)), ..self.start(operation, subject) }
     }
-}
-
-impl Entry {
-    /// Records the result of a prune that may have failed.
-    pub(crate) async fn end_prune(mut self, pruned: Pruned, is_finished: bool) {
-        self.progress = removal(pruned).map(Removal::to_json);
-        self.end(pruned.rows, is_finished).await;
-    }
-}
-
-fn removal(pruned: Pruned) -> Option<Removal> {
-    Some(Removal { relation: pruned.relation?, uncounted: pruned.uncounted })
 }
 
 fn prune_subject(table: &TableName, request: Request<'_>) -> String {

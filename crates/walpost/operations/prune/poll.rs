@@ -5,11 +5,12 @@ use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::history::DeleteRecorder;
 use walpost_postgres::poll::PolledTable;
 use walpost_postgres::poll::internal::cascade_to_events;
 
 use super::archive::Archive;
-use super::{Request, consume};
+use super::{Request, locks};
 use crate::config::Settings;
 use crate::config::settings::Retention;
 use crate::exit::{CommandError, Exit};
@@ -21,8 +22,9 @@ use crate::operations::rows::tables;
 /// A polled table that may be pruned.
 #[derive(Debug)]
 pub(crate) struct PolledTarget {
-    sql: sql::Session,
+    pub(crate) sql: sql::Session,
     table: PolledTable,
+    pub(crate) oid: u32,
     /// The time before which rows have expired, or `None` if all have.
     pub(crate) cutoff: Option<Timestamp>,
     archive: Option<Archive>,
@@ -47,7 +49,7 @@ impl PolledTarget {
         let readable = tables::open(&sql, polled.settings, polled.outbox, &[], request.by).await?;
         let before = cutoff.filter(|_| readable.zone.is_none());
         let expiring = Expiring::new(&sql, polled.settings, polled.outbox, &readable, before).await?;
-        Ok(Self { sql, table, cutoff, archive, expiring })
+        Ok(Self { sql, table, oid: readable.table.id, cutoff, archive, expiring })
     }
 
     /// Counts the expired rows that were sent.
@@ -56,15 +58,29 @@ impl PolledTarget {
     }
 
     /// Removes the rows, and reports their number after each commit.
-    pub(crate) async fn prune(self, settings: &Settings, report: impl FnMut(u64)) -> Result<u64, SetupError> {
-        let remove = self.remove(settings.retention(), report);
-        self.expiring.during(&self.sql, settings, self.archive.is_some(), remove).await
+    pub(crate) async fn prune(
+        &self,
+        settings: &Settings,
+        recorder: DeleteRecorder,
+        report: impl FnMut(u64),
+    ) -> Result<u64, SetupError> {
+        let remove = self.remove(settings.retention(), recorder, report);
+        let pruned = self.expiring.during(&self.sql, settings, self.archive.is_some(), remove).await;
+        pruned.map_err(|error| locks::explain(&self.table.outbox().table, error))
     }
 
-    async fn remove(&self, retention: &Retention, mut report: impl FnMut(u64)) -> Result<u64, SetupError> {
-        let (mut pruning, mut rows) = (self.table.pruning(&self.sql, self.cutoff), 0);
-        while let Some(removed) = pruning.delete(retention.batch_rows, self.archive.is_some()).await? {
-            consume(removed, self.archive.as_ref()).await?;
+    async fn remove(
+        &self,
+        retention: &Retention,
+        recorder: DeleteRecorder,
+        mut report: impl FnMut(u64),
+    ) -> Result<u64, SetupError> {
+        let mut pruning = self.table.pruning(&self.sql, self.cutoff).recorded_by(recorder);
+        let mut rows = 0;
+        while let Some(batch) = pruning.delete(retention.batch_rows, self.archive.is_some()).await? {
+            if let Some(archive) = &self.archive {
+                archive.write(batch).await?;
+            }
             rows += pruning.commit_and_count().await?;
             report(rows);
             sleep(retention.pause).await;

@@ -6,14 +6,16 @@ use tokio::time::sleep;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention::{self, OtherRelay, SideEffects};
+use walpost_postgres::internal::history::DeleteRecorder;
+use walpost_postgres::internal::retention::{self, Batch, Deletion, OtherRelay, SideEffects};
 use walpost_postgres::internal::stored::StateSql;
 use walpost_postgres::retention::partitions::{self, Partition};
-use walpost_postgres::retention::{Criteria, Pruner, Removed, Tally};
+use walpost_postgres::retention::{Criteria, Pruner, Tally};
 use walpost_postgres::snapshot::Table;
 
 use super::archive::Archive;
-use super::{Pruned, cascade_error, consume};
+use super::locks::{self, LockWait};
+use super::{Pruned, cascade_error};
 use crate::config::Settings;
 use crate::operations::error::SetupError;
 use crate::operations::rows::changes;
@@ -40,6 +42,7 @@ pub(crate) struct Target {
     /// The time before which whole partitions are dropped, if walpost maintains them.
     pub(super) partitions_before: Option<Timestamp>,
     pub(super) archive: Option<Archive>,
+    pub(super) lock_wait: Duration,
 }
 
 impl Target {
@@ -77,10 +80,12 @@ impl Target {
         &self,
         sql: &sql::Session,
         settings: &Settings,
+        recorder: &DeleteRecorder,
         report: impl FnMut(Pruned),
     ) -> Result<Pruned, SetupError> {
-        let remove = self.remove(sql, settings, report);
-        let pruned = self.expiring.during(sql, settings, self.archive.is_some(), remove).await?;
+        let remove = self.remove(sql, settings, recorder, report);
+        let pruned = self.expiring.during(sql, settings, self.archive.is_some(), remove).await;
+        let pruned = pruned.map_err(|error| locks::explain(self.name(), error))?;
         retention::unlock(sql, self.table.id).await?;
         Ok(pruned)
     }
@@ -89,46 +94,63 @@ impl Target {
         &self,
         sql: &sql::Session,
         settings: &Settings,
+        recorder: &DeleteRecorder,
         mut report: impl FnMut(Pruned),
     ) -> Result<Pruned, SetupError> {
         let pruner = self.pruner(sql);
-        let uncounted = changes::vanished_deletes(sql, self.name()).await?;
-        let mut pruned = Pruned { relation: Some(self.table.id), uncounted, ..Pruned::default() };
-        report(pruned);
+        // Deletes that have left the counter must not excuse those of others.
+        recorder.add(sql, 0, -changes::vanished_deletes(sql, self.name()).await?).await?;
+        let mut pruned = Pruned::default();
         if let Some(before) = self.partitions_before {
             for partition in partitions::expired(sql, self.table.id, before).await? {
-                let deletes = retention::counted_deletes(sql, &partition).await?;
-                if let Some(rows) = self.drop_partition(sql, &pruner, &partition).await? {
+                if let Some(rows) = self.drop_partition(sql, &pruner, &partition, recorder).await? {
                     pruned.rows += rows;
                     pruned.partitions += 1;
-                    pruned.uncounted += rows + deletes;
                     report(pruned);
                 }
             }
         }
         pruner.find().await?;
-        while let Some(removed) = pruner.delete(settings.retention().batch_rows, self.archive.is_some()).await? {
-            pruned.rows += self.archive_deleted(sql, removed).await?;
-            pruner.commit().await?;
+        while let Some(batch) = pruner.next_batch(settings.retention().batch_rows).await? {
+            pruned.rows += self.delete_batch(sql, &pruner, batch, recorder).await?;
             report(pruned);
             sleep(settings.retention().pause).await;
         }
         Ok(pruned)
     }
 
-    /// Archives the rows of an uncommitted deletion, and returns their number. Fails if it has changed other rows too.
-    async fn archive_deleted(&self, sql: &sql::Session, removed: Removed) -> Result<u64, SetupError> {
-        let (rows, archived) = match &self.archive {
-            Some(archive) => archive.write(removed).await.map(|archived| (archived.rows, Some(archived)))?,
-            None => (consume(removed, None).await?, None),
-        };
-        if !self.side_effects.exceed(sql, rows).await? {
-            return Ok(rows);
+    /// Archives and deletes the rows of a batch, and returns their number. Fails if that would change other rows too.
+    async fn delete_batch(
+        &self,
+        sql: &sql::Session,
+        pruner: &Pruner<'_>,
+        mut batch: Batch,
+        recorder: &DeleteRecorder,
+    ) -> Result<u64, SetupError> {
+        let wait = LockWait::new(sql, &self.table, self.lock_wait);
+        let mut may_be_outdated = true;
+        loop {
+            let archived = match &self.archive {
+                Some(archive) => Some(archive.write(pruner.read_batch(&mut batch).await?).await?),
+                None => None,
+            };
+            let deletion = pruner.delete_batch(&mut batch, recorder).await?;
+            // The rows are certainly still there, and will be archived again.
+            if !matches!(deletion, Deletion::Committed(_))
+                && let Some(archived) = archived
+            {
+                archived.discard();
+            }
+            match deletion {
+                Deletion::Committed(rows) => return Ok(rows),
+                // A second attempt leaves out the changed row. If more rows change, the batch stays for the next prune.
+                Deletion::Outdated if may_be_outdated => may_be_outdated = false,
+                Deletion::Outdated => return Ok(0),
+                Deletion::HasSideEffects => return Err(cascade_error(self.name())),
+                Deletion::Failed(error) if writers::is_lock_conflict(&error) => wait.after(&error).await?,
+                Deletion::Failed(error) => return Err(error.into()),
+            }
         }
-        if let Some(archived) = archived {
-            archived.discard();
-        }
-        Err(cascade_error(self.name()))
     }
 
     /// Drops a partition if all of its rows may be removed, and returns their number.
@@ -137,6 +159,23 @@ impl Target {
         sql: &sql::Session,
         pruner: &Pruner<'_>,
         partition: &Partition,
+        recorder: &DeleteRecorder,
+    ) -> Result<Option<u64>, SetupError> {
+        let wait = LockWait::new(sql, &self.table, self.lock_wait);
+        loop {
+            match self.try_to_drop(sql, pruner, partition, recorder).await {
+                Err(SetupError::Postgres(error)) if writers::is_lock_conflict(&error) => wait.after(&error).await?,
+                result => return result,
+            }
+        }
+    }
+
+    async fn try_to_drop(
+        &self,
+        sql: &sql::Session,
+        pruner: &Pruner<'_>,
+        partition: &Partition,
+        recorder: &DeleteRecorder,
     ) -> Result<Option<u64>, SetupError> {
         let Some(counter) = retention::watch(sql, partition).await? else { return Ok(None) };
         let Tally { published, unconfirmed, unproven, filtered, dead_letters, for_other_relays, .. } =
@@ -148,15 +187,20 @@ impl Target {
             Some(archive) => Some(archive.write(pruner.rows_of(partition).await?).await?),
             None => None,
         };
-        let is_archived = archived.as_ref().is_none_or(|archived| archived.rows == published.unsigned_abs());
-        let dropped = if is_archived { retention::drop_watched(sql, partition, counter).await } else { Ok(false) };
+        let rows = published.unsigned_abs();
+        let is_archived = archived.as_ref().is_none_or(|archived| archived.rows == rows);
+        let dropped = if is_archived {
+            retention::drop_watched(sql, partition, counter, rows, recorder).await
+        } else {
+            Ok(false)
+        };
         // The rows are certainly still there, and will be archived again.
         if dropped.as_ref().map_or_else(writers::is_lock_conflict, |is_dropped| !is_dropped)
             && let Some(archived) = archived
         {
             archived.discard();
         }
-        Ok(dropped?.then_some(published.unsigned_abs()))
+        Ok(dropped?.then_some(rows))
     }
 
     fn pruner<'a>(&'a self, sql: &'a sql::Session) -> Pruner<'a> {

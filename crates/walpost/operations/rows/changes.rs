@@ -85,11 +85,12 @@ impl Changes {
         Ok(if is_pruned { Deleted::Pruned } else { Deleted::Unexplained })
     }
 
-    /// Counts the deletes that no prune and no acknowledgement accounts for. A running prune accounts for all.
+    /// Counts the deletes that no prune and no acknowledgement accounts for.
     pub(crate) async fn unexplained_deletes(&self, sql: &sql::Session, name: &TableName) -> Result<u64, PostgresError> {
         let name = name.to_string();
-        let unexplained = self.deletes() - history::explained_deletes(sql, &name, self.table.id).await?;
-        if unexplained <= 0 || history::is_being_pruned(sql, &name, self.table.id).await? {
+        let unexplained =
+            self.deletes() - history::explained_deletes(sql, &name, self.table.id, self.deletes()).await?;
+        if unexplained <= 0 || history::has_unrecorded_prune(sql, &name, self.table.id).await? {
             return Ok(0);
         }
         Ok(unexplained.unsigned_abs())
@@ -108,7 +109,7 @@ impl Changes {
 
 /// Counts the recorded deletes that have left a table's counter, because a partition was dropped by another program or by
 /// version 0.4.0.
-pub(crate) async fn vanished_deletes(sql: &sql::Session, name: &TableName) -> Result<u64, PostgresError> {
+pub(crate) async fn vanished_deletes(sql: &sql::Session, name: &TableName) -> Result<i64, PostgresError> {
     if surplus_of_history(sql, name).await? == 0 {
         return Ok(0);
     }
@@ -117,13 +118,14 @@ pub(crate) async fn vanished_deletes(sql: &sql::Session, name: &TableName) -> Re
     surplus_of_history(sql, name).await
 }
 
-async fn surplus_of_history(sql: &sql::Session, name: &TableName) -> Result<u64, PostgresError> {
+async fn surplus_of_history(sql: &sql::Session, name: &TableName) -> Result<i64, PostgresError> {
     let Some(table) = repair::outbox(sql, name).await? else { return Ok(0) };
     if !table.is_partitioned || !RelayTable::History.is_usable(sql).await? {
         return Ok(0);
     }
-    let explained = history::explained_deletes(sql, &name.to_string(), table.id).await?;
-    Ok(u64::try_from(explained - table.changes.deletes).unwrap_or(0))
+    let deletes = table.changes.deletes;
+    let explained = history::explained_deletes(sql, &name.to_string(), table.id, deletes).await?;
+    Ok((explained - deletes).max(0))
 }
 
 /// Notes a reset or an update, so that the counters prove the rows that are written from now on.

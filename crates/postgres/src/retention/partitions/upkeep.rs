@@ -6,6 +6,7 @@ use super::Partition;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field};
+use crate::history::deletes::DeleteRecorder;
 use crate::horizon;
 
 /// The server reads the whole default partition for each new partition, while it locks out all writers.
@@ -132,14 +133,29 @@ pub async fn watch(session: &Session, partition: &Partition) -> Result<Option<i6
     session.query_value("SELECT walpost.watch_partition($1::oid::regclass)", &[&partition.id]).await
 }
 
-/// Drops a partition, unless a row was written since [`watch`] returned this counter. Returns whether it did.
+/// Drops a partition with this many rows, unless a row was written since [`watch`] returned this counter. Returns whether
+/// it did.
 ///
 /// # Errors
 /// An open transaction is using the outbox.
-pub async fn drop_watched(session: &Session, partition: &Partition, counter: i64) -> Result<bool, Error> {
-    let file: Option<u32> = session.query_value("SELECT pg_relation_filenode($1::oid)", &[&partition.id]).await?;
-    let statement = "SELECT walpost.drop_watched_partition($1::oid::regclass, $2)";
-    let is_dropped = session.query_value(statement, &[&partition.id, &counter]).await?;
+pub async fn drop_watched(
+    session: &Session,
+    partition: &Partition,
+    counter: i64,
+    rows: u64,
+    recorder: &DeleteRecorder,
+) -> Result<bool, Error> {
+    let facts = "SELECT pg_relation_filenode($1::oid) AS file, pg_stat_get_tuples_deleted($1::oid) AS deletes";
+    let facts = session.query_one(facts, &[&partition.id]).await?;
+    let file: Option<u32> = field(&facts, "file")?;
+    // The partition takes its own deletes out of the table's counter.
+    let deletes: i64 = field(&facts, "deletes")?;
+    let statement = format!(
+        "WITH attempt AS MATERIALIZED (SELECT walpost.drop_watched_partition($1::oid::regclass, $2) AS is_dropped), {}
+         SELECT is_dropped FROM attempt",
+        recorder.queries(&format!("SELECT {rows}::int8, -{deletes}::int8 FROM attempt WHERE is_dropped"))
+    );
+    let is_dropped = session.query_value(&statement, &[&partition.id, &counter]).await?;
     // An error must not hide the drop. The relay's next horizon lacks the file in any case.
     if let Some(file) = file.filter(|_| is_dropped) {
         let _ = horizon::forget_file(session, file).await;
