@@ -1,18 +1,19 @@
-//! `init --alter-publication` harms no other reader, and its hints work without a superuser.
+//! `init --alter-publication` harms no other reader, and its hints work without a superuser. Reading a publication locks
+//! no table.
 
 use walpost_testkit::relay::{Ended, Says as _, toml_string};
 
-use crate::support::events::{call, events_rig, insert};
-use crate::support::rig::{Rig, while_locked};
+use crate::support::events::{call, events_rig, insert, stop};
+use crate::support::rig::{LIMIT, Rig, while_locked};
 
 /// Creates a role that is named after the database and this suffix.
-fn create_role(rig: &Rig, suffix: &str, attributes: &str) -> String {
+pub(super) fn create_role(rig: &Rig, suffix: &str, attributes: &str) -> String {
     let role = format!("{}_{suffix}", rig.database.name());
     rig.sql(&format!("CREATE ROLE {role} LOGIN {attributes}"));
     role
 }
 
-fn connect_as(rig: &mut Rig, role: &str) {
+pub(super) fn connect_as(rig: &mut Rig, role: &str) {
     let url = rig.database.endpoint().url_for(role, None, rig.database.name());
     rig.configure(|config| config.set("source", "url", &toml_string(&url)));
 }
@@ -117,4 +118,20 @@ fn narrowing_beside_a_lock_says_what_to_do() {
     let refusal = while_locked(&rig.database, lock, || call(&rig, "init --alter-publication only-outboxes"));
     refusal.assert_said(12, &["[waiting_for_lock]"]);
     call(&rig, suggested_command(&refusal)).assert_success();
+}
+
+#[test]
+fn a_relay_starts_beside_a_locked_outbox_with_a_row_filter() {
+    if Rig::empty("filter_version").value("SELECT current_setting('server_version_num')::int < 150000") == "t" {
+        return;
+    }
+    let rig = published("filter_locked", "FOR TABLE events WHERE (aggregateid <> 'secret') WITH (publish = 'insert')");
+    rig.init();
+    rig.catch_up();
+    insert(&rig, "key", 1, "0");
+    while_locked(&rig.database, "LOCK TABLE events", || {
+        let relay = rig.start_streaming();
+        rig.consumer().read_count(1, LIMIT).unwrap();
+        stop(relay);
+    });
 }

@@ -18,6 +18,7 @@ pub(crate) mod sessions;
 pub(crate) mod standby;
 pub mod synchronous;
 pub(crate) mod table_costs;
+pub(crate) mod timelines;
 pub mod usage;
 pub(crate) mod writers;
 

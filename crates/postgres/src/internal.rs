@@ -69,6 +69,11 @@ pub mod standby {
     pub use crate::admin::standby::*;
 }
 
+/// The timeline history, for a role that may lack REPLICATION.
+pub mod timelines {
+    pub use crate::admin::timelines::*;
+}
+
 /// The other sessions of the database, and their locks.
 pub mod sessions {
     pub use crate::admin::blockers::*;

@@ -2,7 +2,10 @@
 //!
 //! Physical replication and a restore keep those IDs valid, because they keep each row's `xmin`. A dump or a subscription
 //! does not. The record therefore has its position in the WAL, and its own `xmin`.
+//!
+//! A tool such as `pg_repack` also gives the record a new `xmin`, but it leaves the table in its database.
 
+use tokio_postgres::Row;
 use walpost_core::position::Timeline;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
@@ -19,7 +22,7 @@ use crate::xid;
 const FORMAT_VERSION: i32 = 1;
 
 const LOAD: &str = "
-SELECT system_identifier, timeline, position, settled_xid, xmin::text::int8 = written_by AS is_original
+SELECT system_identifier, timeline, position, settled_xid, written_by, xmin::text::int8 = written_by AS is_original
 FROM walpost.origin
 WHERE (relay, format_version) = ($1, $2)
   AND settled_xid IS NOT DISTINCT FROM (SELECT settled_xid FROM walpost.horizon WHERE relay = $1)";
@@ -46,9 +49,44 @@ pub async fn is_in_history(session: &Session, relay: &str, server: &ServerState)
     let rows = session.query(LOAD, &[&relay, &FORMAT_VERSION]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     let is_same_cluster = field::<&str>(row, "system_identifier")? == server.system.0.to_string();
-    let timeline = Timeline(field::<i64>(row, "timeline")?.try_into().unwrap_or_default());
+    let timeline = timeline_of(row)?;
     let position = lsn(row, "position")?.unwrap_or(Lsn::INVALID);
-    Ok(Some(is_same_cluster && server.has_in_history(timeline, position) && field(row, "is_original")?))
+    if !is_same_cluster || !server.has_in_history(timeline, position) {
+        return Ok(Some(false));
+    }
+    Ok(Some(field(row, "is_original")? || was_rewritten(session, relay, field(row, "written_by")?).await?))
+}
+
+/// Returns whether the table has got a new file since the record was written, in the database that wrote it.
+///
+/// The relay's row in `walpost.statistics` has the OID of that table. A copy in the same cluster has other OIDs.
+async fn was_rewritten(session: &Session, relay: &str, written_by: i64) -> Result<bool, Error> {
+    if !RelayTable::Statistics.is_usable(session).await? {
+        return Ok(false);
+    }
+    let query = format!(
+        "SELECT relfilenode <> oid AND {} >= {}
+                AND EXISTS (SELECT FROM walpost.statistics WHERE relay = $1 AND own_oid = statistics.tableoid)
+         FROM pg_class WHERE oid = 'walpost.origin'::regclass",
+        xid::widened("pg_class.xmin"),
+        xid::widened("$2::int8")
+    );
+    session.query_value(&query, &[&relay, &written_by]).await
+}
+
+/// Returns the timeline on which the relay last recorded its transaction IDs, if anything says so.
+///
+/// # Errors
+/// The session has ended.
+pub async fn timeline(session: &Session, relay: &str) -> Result<Option<Timeline>, Error> {
+    if !is_usable(session).await? {
+        return Ok(None);
+    }
+    session.query(LOAD, &[&relay, &FORMAT_VERSION]).await?.first().map(timeline_of).transpose()
+}
+
+fn timeline_of(row: &Row) -> Result<Timeline, Error> {
+    Ok(Timeline(field::<i64>(row, "timeline")?.try_into().unwrap_or_default()))
 }
 
 /// Returns the relay's horizon from before `pg_upgrade`, if that is where its record comes from.

@@ -28,6 +28,7 @@ use crate::operations::gap::unfinished::start_state;
 use crate::operations::patterns;
 use crate::operations::polled::{Inspected, Polled};
 use crate::operations::rows::coverage;
+use crate::operations::rows::lineage::Lineage;
 use crate::operations::trial::Trial;
 use crate::operations::wanted::Extras;
 
@@ -237,7 +238,9 @@ impl Context {
             Ok((stored, stale_warning)) => (Ok(stored), stale_warning),
             Err(error) => (Err(error), None),
         };
-        let server = inspect::server_state(sql, source.connection()).await?;
+        let checkpoint = stored.as_ref().ok().and_then(Option::as_ref);
+        // With an assumption, no relay runs on this server yet, and a check reports that or the role.
+        let server = Lineage::read(sql, &self.configured, checkpoint).await?.known_or_assumed();
         // A slot that is still being created counts as busy.
         let idle = slot.map(|slot| SlotState { active_pid: slot.active_pid.filter(|_| slot.is_in_creation()), ..slot });
         let start = match &stored {

@@ -8,12 +8,13 @@
 //! | May its rows have missed the stream? | [`continuity`](super::continuity) |
 //! | May rows have been updated or deleted? | [`changes`] |
 //! | In which order did a key's rows commit? | [`order`] |
-//! | Did the stored progress come from this database? | [`origin`] |
+//! | Did the stored progress come from this database? | [`origin`], and [`lineage`] after a promotion |
 
 pub(crate) mod changes;
 pub(crate) mod coverage;
 pub(crate) mod dead_letters;
 pub(crate) mod discarded;
+pub(crate) mod lineage;
 pub(crate) mod order;
 pub(crate) mod origin;
 pub(crate) mod proof;

@@ -31,6 +31,7 @@ use crate::exit::{CommandError, Exit};
 use crate::operations::continuity::{self, Continuity};
 use crate::operations::error::{SetupError, start_error};
 use crate::operations::rows::coverage;
+use crate::operations::rows::lineage::Lineage;
 use crate::operations::rows::{discarded, origin};
 use crate::operations::wanted::{self, Extras};
 use crate::operations::{
@@ -160,7 +161,7 @@ impl Preparation {
         settings: &Settings,
         is_refused: fn(&StartState) -> bool,
     ) -> Result<(), SetupError> {
-        let server = inspect::server_state(&self.sql, settings.connection()).await?;
+        let server = Lineage::read(&self.sql, settings, self.facts.checkpoint.as_ref()).await?.known_or_assumed();
         let expected = factory::wanted(settings);
         let slot = self.facts.slot.as_ref();
         let mut state = startup::compare(&server, slot, self.facts.checkpoint.as_ref(), &expected);
@@ -354,7 +355,10 @@ impl Preparation {
             failover::carry_over(settings.connection(), self.sql.endpoint(), settings.slot()).await?;
         }
         self.create_checkpoint_topic().await?;
-        let server = inspect::server_state(&self.sql, settings.connection()).await?;
+        let Lineage::Known(server) = Lineage::read(&self.sql, settings, self.facts.checkpoint.as_ref()).await? else {
+            // The relay's next start finds out whether its records are valid here, and then brings them up to date.
+            return Ok((applied, None));
+        };
         continuity::claim(&self.sql, settings, &server, self.facts.checkpoint.as_ref()).await?;
         if self.has_checkpoint() && settings.dead_letter().is_used() && self.wanted.caller != Caller::Relay {
             discarded::record_earlier_drops(&self.sql, settings).await?;

@@ -19,6 +19,7 @@ use crate::operations::continuity::{open_gaps, record_gaps};
 use crate::operations::error::SetupError;
 use crate::operations::error::start_error;
 use crate::operations::gap::unfinished;
+use crate::operations::rows::lineage::Lineage;
 use crate::operations::rows::origin;
 use crate::output;
 
@@ -72,9 +73,9 @@ pub(crate) async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result
 
 /// Returns the progress that the relay stored last, if it counts on this server. It needs no slot.
 pub(crate) async fn last_stored(sql: &sql::Session, settings: &Settings) -> Result<Option<Confirmed>, SetupError> {
-    let server = inspect::server_state(sql, settings.connection()).await?;
     // Only the progress of an earlier release needs the checkpoint, and proves nothing without it.
     let checkpoint = factory::readable_checkpoint(settings).await;
+    let server = Lineage::read(sql, settings, checkpoint.as_ref()).await?.known()?;
     let horizon = origin::horizon(sql, settings, &server, checkpoint.as_ref()).await?;
     Ok(horizon.map(|horizon| Confirmed::before(horizon.xid)))
 }
@@ -96,7 +97,7 @@ pub(crate) async fn start_state(
     let slot = inspect::slot_state(sql, source.slot()).await?;
     let slot = slot.map(|slot| SlotState { active_pid: None, ..slot });
     let (stored, stale_warning) = factory::store(settings).peek().await?;
-    let server = inspect::server_state(sql, source.connection()).await?;
+    let server = Lineage::read(sql, settings, stored.as_ref()).await?.known()?;
     let state = unfinished::start_state(sql, settings, &server, slot.as_ref(), stored.as_ref()).await?;
     if state.start().is_some() {
         return Ok((state, server, stored));

@@ -11,6 +11,7 @@ use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::orphaned;
 use walpost_postgres::internal::publisher::{self, Publisher};
+use walpost_postgres::internal::timelines::VisibleState;
 use walpost_postgres::internal::{horizon, retention};
 use walpost_postgres::poll::PolledTable;
 
@@ -128,7 +129,7 @@ pub(super) async fn abandoned_topic(
 
 /// Returns whether an earlier release kept other relays from pruning, as it does for open dead letters in Kafka.
 async fn held_rows(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
-    let system = inspect::server_state(sql, settings.connection()).await?.system;
+    let system = VisibleState::read(sql, settings.connection()).await?.server.system;
     let is_held = horizon::load(sql, settings.name(), system).await?.is_some_and(|horizon| !horizon.is_released);
     Ok(is_held && coverage::periods(sql, settings).await?.iter().any(|period| period.awaits_start.is_none()))
 }

@@ -102,8 +102,9 @@ section! {
         "A skipped table was dropped or its schema changed before the relay read its rows. If the schema had an \
          outbox's name meanwhile, insert those rows into an outbox again.";
     ROWS_BEFORE_RENAME = "rows_before_rename" (Lasting):
-        "A table was renamed to an outbox's name after the relay had skipped some of its rows. If they are events, \
-         insert them again.";
+        "A table was renamed to an outbox's name after the relay had skipped some of its rows. Rows that a \
+         migration has [copied from the outbox](outbox-details.md#replace-the-table-with-a-copy) need nothing. Insert \
+         any other events again.";
     OUTBOX_UPDATED = "outbox_updated" (Lasting):
         "Outbox rows are updated, and WAL mode publishes only their first values. Insert each row complete.";
     OUTBOX_UPDATE_MOVES_ROW = "outbox_update_moves_row" (Lasting):

@@ -14,11 +14,11 @@ use walpost_core::dlq::admin::{Filter, Listed, Mark, Selection, State};
 use walpost_core::internal::deferral::UNLISTED_PREFIX;
 use walpost_core::protocol::pgoutput::Message;
 use walpost_core::table::TableName;
-use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::erased;
 use walpost_postgres::internal::objects::RelayTable;
 use walpost_postgres::internal::setup::{self, Batch, Caller, Facts, Need, Wanted};
+use walpost_postgres::internal::timelines::VisibleState;
 
 use super::{audit, poll, printable};
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -140,7 +140,7 @@ async fn record(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &[Listed]
         );
         return Err(CommandError::with_message(Exit::SourceRefused, message).into());
     }
-    let system = inspect::server_state(&sql, connection).await?.system;
+    let system = VisibleState::read(&sql, connection).await?.server.system;
     let mut outboxes = Vec::new();
     for entry in entries {
         // An entry that cannot be read is still recorded, under the name of its table.

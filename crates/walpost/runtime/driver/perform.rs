@@ -195,7 +195,8 @@ fn report_rename(rename: &Rename) {
             now,
             "a table has been renamed to an outbox's name, but the rows that the relay read before that were skipped"
                 .to_owned(),
-            "if they are events, insert them again",
+            "do nothing for rows that a migration has copied from the previous outbox, because inserting them again \
+             would publish them twice. Insert only the events again that were never in an outbox",
         ),
     };
     raise!(Finding::warning(code, format!("table {table}"), message, hint), Lifetime::HOUR, %table);

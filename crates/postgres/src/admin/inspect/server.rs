@@ -5,6 +5,7 @@ use walpost_core::position::{SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
 
+use crate::admin::timelines::{UNKNOWN_TIMELINE, VisibleState, history_denied};
 use crate::client::connection::ConnectionSettings;
 use crate::client::error::Error;
 use crate::client::replication;
@@ -99,9 +100,6 @@ SELECT (SELECT system_identifier FROM pg_control_system()) AS system,
        CASE WHEN pg_is_in_recovery() THEN (SELECT timeline_id FROM pg_control_checkpoint())
             ELSE ('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8))::bit(32)::int END AS timeline";
 
-/// PostgreSQL numbers timelines from 1.
-const UNKNOWN_TIMELINE: Timeline = Timeline(0);
-
 // Managed services grant replication through roles of their own, so a negative result is only a guess: see
 // `verified_role`.
 const ROLE: &str = "
@@ -180,25 +178,11 @@ pub(crate) async fn read_server(session: &Session) -> Result<(Server, i32), Erro
 /// # Errors
 /// The session has ended, or a replication connection is needed and fails.
 pub async fn server_state(session: &Session, settings: &ConnectionSettings) -> Result<ServerState, Error> {
-    let (mut server, _) = read_server(session).await?;
-    if server.timeline == UNKNOWN_TIMELINE {
-        (server.system, server.timeline) = replication::identify_system(settings, session.endpoint()).await?;
+    let VisibleState { server, is_history_denied } = VisibleState::read(session, settings).await?;
+    if is_history_denied && !session.is_observer() {
+        return Err(history_denied());
     }
-    let history = if server.timeline == Timeline(1) || server.in_recovery {
-        Some(Vec::new())
-    } else if session.is_observer() {
-        None
-    } else {
-        replication::timeline_history(settings, session.endpoint(), server.timeline).await?
-    };
-    Ok(ServerState {
-        system: server.system,
-        timeline: server.timeline,
-        history,
-        flushed: server.flushed,
-        in_recovery: server.in_recovery,
-        database: server.database,
-    })
+    Ok(server)
 }
 
 /// Returns the encoding of the session's database.
