@@ -117,7 +117,7 @@ fn both_modes_work_beside_each_lock() {
     });
 }
 
-const TABLES: &str = "
+const TABLES: &str = r#"
     CREATE SCHEMA other;
     CREATE TABLE plain (a int, gone int, b text, twice int GENERATED ALWAYS AS (a * 2) STORED);
     ALTER TABLE plain DROP gone;
@@ -126,15 +126,23 @@ const TABLES: &str = "
     CREATE TABLE other.root (a int, b text) PARTITION BY LIST (a);
     CREATE TABLE middle PARTITION OF other.root FOR VALUES IN (1, 2) PARTITION BY LIST (a);
     CREATE TABLE leaf PARTITION OF middle FOR VALUES IN (1);
-    CREATE UNLOGGED TABLE other.rest PARTITION OF other.root DEFAULT";
+    CREATE UNLOGGED TABLE other.rest PARTITION OF other.root DEFAULT;
+    CREATE TABLE odd (specific_schema text, created text, gone int, "Two ""words""" text, "user" int);
+    ALTER TABLE odd DROP gone;
+    DO $$ BEGIN
+        EXECUTE (SELECT 'CREATE TABLE wide (' || string_agg('column_' || n || ' int', ', ') || ')' FROM generate_series(1, 90) AS n);
+    END $$"#;
 
 /// Each with the first version that accepts it.
-const PUBLICATIONS: [(u32, &str); 9] = [
+const PUBLICATIONS: [(u32, &str); 12] = [
     (14, "ALL TABLES"),
     (14, "TABLE plain, other.root"),
     (14, "TABLE ONLY plain, middle"),
     (14, "TABLE leaf, other.root"),
     (15, "TABLE ONLY plain (a, b) WHERE (a > 1), leaf WHERE (b <> 'x')"),
+    (15, r#"TABLE odd WHERE (created || "Two ""words""" <> 'it''s specific_catalog' AND "user" IN (1, 2))"#),
+    (15, "TABLE odd WHERE (specific_schema IS NULL OR lower(created) LIKE E'a\\n%')"),
+    (15, "TABLE wide WHERE (column_1 < column_90)"),
     (15, "TABLES IN SCHEMA public"),
     (15, "TABLES IN SCHEMA other"),
     (15, "TABLE leaf WHERE (a > 1), TABLES IN SCHEMA other"),
@@ -142,7 +150,7 @@ const PUBLICATIONS: [(u32, &str); 9] = [
 ];
 
 const VIEW: &str = "
-    SELECT concat(schemaname, '.', tablename, ' ', translate(to_jsonb(t) ->> 'attnames', '[]\" ', ''), ' ',
+    SELECT concat(schemaname, '.', tablename, ' ', (SELECT string_agg(name, ',') FROM jsonb_array_elements_text(to_jsonb(t) -> 'attnames') AS name), ' ',
                   to_jsonb(t) ->> 'rowfilter', ';')
     FROM pg_publication_tables AS t GROUP BY schemaname, tablename, 1 ORDER BY schemaname, tablename";
 

@@ -45,8 +45,8 @@ fn fingerprint(entry: &str) -> String {
 /// a relay would lose a table. With `is_replacement`, it also fails if a relay has not seen an earlier change, which
 /// would then look like a gap.
 ///
-/// `locked` has the tables that `change` locks. The statement waits for them before it locks the relays' records, which
-/// an instance needs to take over.
+/// An instance needs the relays' records to take over, so the statement waits only briefly once it has locked those. It
+/// first waits for `locked`, the tables that `change` locks. From PostgreSQL 16, `pg_publication_tables` locks others too.
 pub(crate) fn around(publication: &str, change: &str, is_replacement: bool, locked: &[&TableName]) -> String {
     let mut lock = String::new();
     if !locked.is_empty() {
@@ -61,7 +61,8 @@ pub(crate) fn around(publication: &str, change: &str, is_replacement: bool, lock
     );
     let actual = entry("publication_name", "stored.relation");
     let statements = format!(
-        "{lock}-- Finds the outboxes that are still published as their relay last saw them.
+        "{lock}SET LOCAL lock_timeout = '500ms';
+-- Finds the outboxes that are still published as their relay last saw them.
 IF to_regclass('walpost.publisher') IS NOT NULL THEN
     FOR stored IN
         SELECT source, relay, outbox, place - 1 AS place, entry, (entry ->> 'relation')::oid AS relation

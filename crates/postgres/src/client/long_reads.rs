@@ -67,6 +67,11 @@ pub(crate) fn mark_transaction() -> String {
     format!("SELECT pg_advisory_xact_lock_shared({CLASS}, {})", *PROCESS)
 }
 
+/// Returns a condition that is always true, and marks a session until its transaction ends. The server evaluates it once.
+pub(crate) fn marking_condition() -> String {
+    format!("(SELECT true FROM pg_advisory_xact_lock_shared({CLASS}, {}))", *PROCESS)
+}
+
 /// Waits until the server's loop has seen a mark. Only from then on can a read end without help from this process.
 pub(crate) async fn await_watcher(session: &Session) -> Result<(), Error> {
     let deadline = Instant::now() + WATCHER_WAIT;

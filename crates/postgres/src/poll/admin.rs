@@ -11,6 +11,7 @@ use super::time::TimeColumn;
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
+use crate::client::long_reads;
 use crate::client::sql::{Session, TextRow};
 use crate::history::deletes::DeleteRecorder;
 use crate::xid;
@@ -141,33 +142,33 @@ impl PolledTable {
     /// # Errors
     /// The statement failed.
     pub async fn blocking(&self, session: &Session, filter: &Filter) -> Result<Vec<Blocking>, Error> {
+        session.text_rows(&self.select_blocking(filter)).await?.iter().map(blocking_row).collect()
+    }
+
+    /// Unstable. Like [`blocking`](Self::blocking), as a [long read](long_reads) that yields to a migration.
+    ///
+    /// # Errors
+    /// The statement failed.
+    #[doc(hidden)]
+    pub async fn blocking_as_long_read(&self, session: &Session, filter: &Filter) -> Result<Vec<Blocking>, Error> {
+        let statements = format!("{}; {}", long_reads::mark_transaction(), self.select_blocking(filter));
+        // The first row is the result of the mark.
+        session.text_rows(&statements).await?.iter().skip(1).map(blocking_row).collect()
+    }
+
+    fn select_blocking(&self, filter: &Filter) -> String {
         let Sql { is_parked, is_timed, columns: Columns { id, attempt_count, last_error, .. }, .. } = &self.sql;
         let labels = self.sql.texts.each_ref().map(|text| format!("left({text}, 100)"));
         let age = self.time.as_ref().map(TimeColumn::instant).map_or("NULL".to_owned(), |time| {
             format!("CASE WHEN isfinite({time}) THEN extract(epoch FROM now() - {time}) END")
         });
-        let statement = format!(
+        format!(
             "SELECT {id}, CASE WHEN {is_timed} THEN 'retrying' ELSE 'waiting' END, {}, \
              CASE WHEN NOT ({is_parked}) IS TRUE THEN {last_error} END, coalesce({attempt_count}, 0), {}, {age} {}",
             self.cause(),
             labels.join(", "),
             self.selected(filter)
-        );
-        let entry = |row: &TextRow| {
-            let text = |index| row.text(index).map(str::to_owned);
-            Ok(Blocking {
-                id: row.number(0)?,
-                state: text(1).unwrap_or_default(),
-                cause: text(2).unwrap_or_default(),
-                reason: text(3),
-                attempts: row.number(4)?,
-                event_id: text(5),
-                route: text(6),
-                key: text(7),
-                age: seconds(row, 8),
-            })
-        };
-        session.text_rows(&statement).await?.iter().map(entry).collect()
+        )
     }
 
     /// Counts the rows that match a filter: those that have failed, and those that are parked.
@@ -372,6 +373,21 @@ impl PolledTable {
 async fn changed(sql: &Sql, session: &Session, statement: &str) -> Result<u64, Error> {
     let count = format!("WITH changed AS ({statement} RETURNING 1) SELECT count(*) FROM changed");
     sql.change_rows(session, &count).await?.first().map_or(Ok(0), |row| row.number(0))
+}
+
+fn blocking_row(row: &TextRow) -> Result<Blocking, Error> {
+    let text = |index| row.text(index).map(str::to_owned);
+    Ok(Blocking {
+        id: row.number(0)?,
+        state: text(1).unwrap_or_default(),
+        cause: text(2).unwrap_or_default(),
+        reason: text(3),
+        attempts: row.number(4)?,
+        event_id: text(5),
+        route: text(6),
+        key: text(7),
+        age: seconds(row, 8),
+    })
 }
 
 fn seconds(row: &TextRow, index: usize) -> Option<Duration> {

@@ -8,6 +8,7 @@ use walpost_core::time::Timestamp;
 use super::PolledTable;
 use super::sql::{Sql, array};
 use crate::client::error::Error;
+use crate::client::long_reads;
 use crate::client::sql::{Results, Session, field};
 use crate::history::deletes::DeleteRecorder;
 use crate::retention::Removed;
@@ -71,7 +72,7 @@ impl Pruning<'_> {
     /// # Errors
     /// The statement failed.
     pub async fn count(&self) -> Result<i64, Error> {
-        let count = format!("SELECT count(*) FROM {} WHERE {}", self.sql.table, self.is_prunable);
+        let count = format!("SELECT count(*) {}", self.scan());
         self.session.query_value(&count, &[]).await
     }
 
@@ -85,8 +86,7 @@ impl Pruning<'_> {
         let id = &columns.id;
         if self.bounds.is_none() {
             // The sums keep the planner from the primary key.
-            let query =
-                format!("SELECT min({id} + 0)::int8, max({id} + 0)::int8 FROM {table} WHERE {}", self.is_prunable);
+            let query = format!("SELECT min({id} + 0)::int8, max({id} + 0)::int8 {}", self.scan());
             let row = self.session.query_one(&query, &[]).await?;
             self.bounds = Option::zip(field(&row, "min")?, field(&row, "max")?);
         }
@@ -114,6 +114,11 @@ impl Pruning<'_> {
         // This releases the lock on the table, but not the advisory lock.
         self.session.execute_batch("ROLLBACK TO reading; RELEASE reading").await?;
         Ok(Some(Removed(batch)))
+    }
+
+    /// Returns the clauses that read all rows to remove. That can take long, so the read yields to a migration.
+    fn scan(&self) -> String {
+        format!("FROM {} WHERE {} AND {}", self.sql.table, long_reads::marking_condition(), self.is_prunable)
     }
 
     /// Reads all rows, and keeps those that fit in a batch.

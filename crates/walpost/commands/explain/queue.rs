@@ -125,7 +125,7 @@ impl<'a> Queue<'a> {
                 admin.visit(filter, |listed| visit(Entry::of_dead_letter(listed, &mut deferred))).await?;
             }
             Self::Polled(sql, table) => {
-                for row in table.blocking(sql, filter).await? {
+                for row in table.blocking_as_long_read(sql, filter).await? {
                     visit(Entry::of_polled_row(&table.outbox().table, row));
                 }
             }

@@ -226,7 +226,7 @@ fn rejection(error: &PostgresError, change: PublicationChange, command: &str) ->
         }
         _ if error.is_lock_timeout() => {
             let failure = Diagnostic::new(codes::WAITING_FOR_LOCK, "nothing was changed")
-                .cause("another session has locked an outbox or the publication")
+                .cause("another session has locked the publication or one of its tables")
                 .hint(Hint::new("when its migration or maintenance has finished, run: ").walpost(command));
             CommandError::because(Exit::Unreachable, failure)
         }

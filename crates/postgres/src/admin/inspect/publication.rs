@@ -7,7 +7,7 @@ use tokio_postgres::Row;
 use walpost_core::table::TableName;
 
 use super::names;
-use crate::catalog_sql::{PUBLISHED_SCHEMAS, published_tables};
+use crate::catalog_sql::{PUBLISHED_SCHEMAS, published_tables, row_filter};
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_identifier};
 use crate::client::sql::{Session, field, table_name};
@@ -107,7 +107,7 @@ const PUBLICATION_NAMES: &str = "SELECT pubname::text AS name FROM pg_publicatio
 /// all at the same moment.
 ///
 /// `$2` limits the tables of a publication for all tables. `$3` names the tables whose row filter is wanted, because
-/// printing one locks its table. The columns are those of `pg_publication_tables`.
+/// printing one locks a very wide table. The columns are those of `pg_publication_tables`.
 static PUBLICATIONS: LazyLock<String> = LazyLock::new(|| {
     format!(
         "SELECT p.oid, pubname::text AS publication, puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot,
@@ -135,11 +135,12 @@ static PUBLICATIONS: LazyLock<String> = LazyLock::new(|| {
              SELECT own.* FROM (SELECT typdefaultbin AS prqual, NULL::int2vector AS prattrs FROM pg_type
                                 WHERE oid = 'bool'::regtype) AS nulls,
              LATERAL (SELECT prattrs, CASE WHEN $3::text[] IS NULL OR c.relname::text = ANY ($3)
-                                           THEN pg_get_expr(prqual, prrelid) END AS row_filter
+                                           THEN {row_filter} END AS row_filter
                       FROM pg_publication_rel WHERE oid = r.oid AND c.relnamespace NOT IN ({PUBLISHED_SCHEMAS})) AS own
              LIMIT 1) AS applied ON true
          WHERE pubname::text = ANY ($1)
          ORDER BY pubname, part <> 'publication', schema, name",
+        row_filter = row_filter("prqual", "prrelid"),
         members = members_of("p.oid", "c.oid"),
         published = published_tables("($2::text[] IS NULL OR relname::text = ANY ($2))"),
     )
