@@ -1,6 +1,6 @@
 //! A prune beside other relays, other prunes, the application and its migrations.
 
-use walpost_testkit::relay::{Config, Relay, Says};
+use walpost_testkit::relay::{Config, Relay};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use crate::support::archive::{archive_directory, archived};
@@ -148,7 +148,7 @@ fn dropping_a_partition_gives_up_before_the_application_does() {
     let prune = || rig.call(&["prune", "--older-than", "7d", "--yes"]);
     // A drop that locked the partition first would deadlock with this transaction's next statement.
     while_locked(&rig.database, "LOCK TABLE ONLY events IN ROW EXCLUSIVE MODE", || {
-        prune().assert_said(12, &["[waiting_for_lock]", "pid … lock timeout", "hint:"]);
+        prune().assert_said(12, &["[waiting_for_lock] … lock timeout … pid … end that transaction"]);
     });
     prune().assert_said(0, &["dropped 1 partition"]);
 }

@@ -1,10 +1,10 @@
-//! `init --alter-publication` harms no other reader, and its hints work without a superuser. Reading a publication locks
-//! no table.
+//! `init --alter-publication` harms no other reader, and its hints work without a superuser. Reading a publication
+//! locks no table.
 
 use walpost_testkit::relay::{Ended, Says as _, toml_string};
 
 use crate::support::events::{call, events_rig, insert, stop};
-use crate::support::rig::{LIMIT, Rig, while_locked};
+use crate::support::rig::{LIMIT, Rig, eventually, while_locked};
 
 /// Creates a role that is named after the database and this suffix.
 pub(super) fn create_role(rig: &Rig, suffix: &str, attributes: &str) -> String {
@@ -118,6 +118,25 @@ fn narrowing_beside_a_lock_says_what_to_do() {
     let refusal = while_locked(&rig.database, lock, || call(&rig, "init --alter-publication only-outboxes"));
     refusal.assert_said(12, &["[waiting_for_lock]"]);
     call(&rig, suggested_command(&refusal)).assert_success();
+}
+
+#[test]
+fn a_relay_starts_while_a_migration_waits_to_narrow_the_publication() {
+    let rig = published("alter_waiting", "FOR ALL TABLES");
+    rig.init();
+    rig.catch_up();
+    let script = call(&rig, "init --alter-publication only-outboxes --dry-run").output;
+    let endpoint = rig.database.endpoint();
+    let name = rig.database.name();
+    std::thread::scope(|scope| {
+        while_locked(&rig.database, "LOCK TABLE events IN SHARE UPDATE EXCLUSIVE MODE", || {
+            scope.spawn(|| endpoint.psql(name, &script).unwrap());
+            let waiting = "SELECT count(*) FROM pg_locks WHERE relation = 'events'::regclass AND NOT granted";
+            eventually("the waiting migration", || rig.value(waiting) == "1");
+            stop(rig.start_streaming());
+        });
+    });
+    assert_eq!(rig.value("SELECT puballtables FROM pg_publication"), "f");
 }
 
 #[test]

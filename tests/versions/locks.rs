@@ -130,7 +130,8 @@ const TABLES: &str = r#"
     CREATE TABLE odd (specific_schema text, created text, gone int, "Two ""words""" text, "user" int);
     ALTER TABLE odd DROP gone;
     DO $$ BEGIN
-        EXECUTE (SELECT 'CREATE TABLE wide (' || string_agg('column_' || n || ' int', ', ') || ')' FROM generate_series(1, 90) AS n);
+        EXECUTE (SELECT 'CREATE TABLE wide (' || string_agg('column_' || n || ' int', ', ') || ')'
+                 FROM generate_series(1, 90) AS n);
     END $$"#;
 
 /// Each with the first version that accepts it.
@@ -150,7 +151,8 @@ const PUBLICATIONS: [(u32, &str); 12] = [
 ];
 
 const VIEW: &str = "
-    SELECT concat(schemaname, '.', tablename, ' ', (SELECT string_agg(name, ',') FROM jsonb_array_elements_text(to_jsonb(t) -> 'attnames') AS name), ' ',
+    SELECT concat(schemaname, '.', tablename, ' ',
+                  (SELECT string_agg(name, ',') FROM jsonb_array_elements_text(to_jsonb(t) -> 'attnames') AS name), ' ',
                   to_jsonb(t) ->> 'rowfilter', ';')
     FROM pg_publication_tables AS t GROUP BY schemaname, tablename, 1 ORDER BY schemaname, tablename";
 

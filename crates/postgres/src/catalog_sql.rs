@@ -55,15 +55,16 @@ pub(crate) fn published_tables(condition: &str) -> String {
 /// Returns an expression for the text of a publication's row filter. The arguments are expressions for its tree and for
 /// the OID of its table.
 ///
-/// `pg_get_expr` locks the table, although it needs only the names of the columns. So this prints the filter for a system
-/// view with 82 columns, and then replaces their names outside quotes. A filter can use only built-in functions and
-/// types, and none of those has such a name. Only a table with more columns is locked.
+/// `pg_get_expr` locks the table, although it needs only the names of the columns. So this prints the filter for a
+/// system view with 82 columns, and then replaces their names outside quotes. A filter can use only built-in functions
+/// and types, and none of those has such a name. Only a table with more columns is locked.
 pub(crate) fn row_filter(tree: &str, table_oid: &str) -> String {
     format!(
         r#"coalesce(
             (SELECT string_agg(coalesce(quote_ident(of_table.attname), token[1]), '' ORDER BY place)
              FROM (SELECT oid FROM pg_class
-                   WHERE relname = 'routines' AND relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'information_schema')
+                   WHERE relname = 'routines'
+                     AND relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'information_schema')
                      AND relnatts >= (SELECT relnatts FROM pg_class AS filtered WHERE filtered.oid = {table_oid})
                      AND {tree} IS NOT NULL
                    LIMIT 1) AS stand_in

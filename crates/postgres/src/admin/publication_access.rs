@@ -12,10 +12,11 @@ const OWNER: &str = "
 SELECT pg_get_userbyid(pubowner)::text AS owner, pg_has_role(pubowner, 'USAGE') AS is_held, current_user::text AS role
 FROM pg_publication WHERE pubname = $1::text";
 
-/// The tables in `$3` are those that the [recorded change](super::recorded_sql) updates. The command reads the others to
-/// find earlier gaps, and can do without them.
+/// The tables in `$3` are those that the [recorded change](super::recorded_sql) updates. The command reads the others
+/// to find earlier gaps, and can do without them.
 const DENIED_TABLES: &str = "
-SELECT string_agg(format('walpost.%I', relname), ', ' ORDER BY relname) AS tables, pg_get_userbyid(relowner)::text AS grantor
+SELECT string_agg(format('walpost.%I', relname), ', ' ORDER BY relname) AS tables,
+       pg_get_userbyid(relowner)::text AS grantor
 FROM pg_class
 WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'walpost') AND relname = ANY ($2::text[]::name[])
 GROUP BY relowner

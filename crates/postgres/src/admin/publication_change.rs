@@ -106,7 +106,8 @@ pub async fn other_readers(session: &Session, own: &SlotName, publication: &str)
     let mut relays = "SELECT $1::text".to_owned();
     if RelayTable::Publisher.is_usable(session).await? {
         relays += &format!(
-            " UNION SELECT substr(source, 6) FROM walpost.publisher WHERE jsonb_typeof(observed -> '{ENTRIES}') = 'object'"
+            " UNION SELECT substr(source, 6) FROM walpost.publisher
+              WHERE jsonb_typeof(observed -> '{ENTRIES}') = 'object'"
         );
     }
     let query = format!(

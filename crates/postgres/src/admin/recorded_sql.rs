@@ -46,7 +46,8 @@ fn fingerprint(entry: &str) -> String {
 /// would then look like a gap.
 ///
 /// An instance needs the relays' records to take over, so the statement waits only briefly once it has locked those. It
-/// first waits for `locked`, the tables that `change` locks. From PostgreSQL 16, `pg_publication_tables` locks others too.
+/// first waits for `locked`, the tables that `change` locks. From PostgreSQL 16, `pg_publication_tables` locks others
+/// too.
 pub(crate) fn around(publication: &str, change: &str, is_replacement: bool, locked: &[&TableName]) -> String {
     let mut lock = String::new();
     if !locked.is_empty() {

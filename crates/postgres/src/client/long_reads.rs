@@ -67,7 +67,8 @@ pub(crate) fn mark_transaction() -> String {
     format!("SELECT pg_advisory_xact_lock_shared({CLASS}, {})", *PROCESS)
 }
 
-/// Returns a condition that is always true, and marks a session until its transaction ends. The server evaluates it once.
+/// Returns a condition that is always true, and marks a session until its transaction ends. The server evaluates it
+/// once.
 pub(crate) fn marking_condition() -> String {
     format!("(SELECT true FROM pg_advisory_xact_lock_shared({CLASS}, {}))", *PROCESS)
 }

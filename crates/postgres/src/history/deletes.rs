@@ -1,11 +1,12 @@
 //! Records walpost's own deletes of outbox rows, so that the rest of a table's counter shows those of other programs.
 //!
-//! The transaction that deletes the rows also adds them to an entry of the audit trail, so no stop or crash can separate
-//! the two. The entry's progress says how its events relate to the counter. These names are part of a stored format:
+//! The transaction that deletes the rows also adds them to an entry of the audit trail, so no stop or crash can
+//! separate the two. The entry's progress says how its events relate to the counter. These names are part of a stored
+//! format:
 //!
 //! - `relation` is the OID of the table, whose counter survives a rename but not a replacement.
-//! - `uncounted` is by how many the events exceed the growth of the counter. Dropping a partition counts no delete, and a
-//!   delete that was rolled back counts all the same.
+//! - `uncounted` is by how many the events exceed the growth of the counter. Dropping a partition counts no delete, and
+//!   a delete that was rolled back counts all the same.
 //! - `counters_1` says which counters those are: `reset_at` is the time of their last reset, and `timeline` is the
 //!   server's. Each server has its own counters, and those of a standby can be older than a prune that they lack.
 
@@ -83,7 +84,8 @@ impl DeleteRecorder {
                  RETURNING id),
              walpost_inserted AS (
                  INSERT INTO walpost.history
-                     (format_version, relay, operation, subject, operator, note, pruned_before, finished_at, events, progress)
+                     (format_version, relay, operation, subject, operator, note, pruned_before,
+                      finished_at, events, progress)
                  SELECT {FORMAT_VERSION}, {names}, {operator}, {note}, {pruned_before}, now(), removed, {first_progress}
                  FROM walpost_counts WHERE (removed, counted) <> (0, 0) AND NOT EXISTS (TABLE walpost_updated))",
             operator = quote_literal(start.operator),
@@ -138,7 +140,8 @@ pub async fn explained_deletes(session: &Session, table: &str, oid: u32, deletes
         "SELECT coalesce(sum(deletes) FILTER (WHERE is_current), 0)::int8 AS current,
                 coalesce(sum(deletes) FILTER (WHERE NOT is_current), 0)::int8 AS earlier,
                 EXISTS (SELECT FROM {locks}) AS is_being_pruned
-         FROM (SELECT events - {UNCOUNTED} AS deletes, coalesce({COUNTERS} = {counters}, NOT {is_promoted}) AS is_current
+         FROM (SELECT events - {UNCOUNTED} AS deletes,
+                      coalesce({COUNTERS} = {counters}, NOT {is_promoted}) AS is_current
                FROM walpost.history AS entry
                WHERE CASE WHEN {COUNTERS} IS NULL THEN {is_of_earlier_release}
                           ELSE {RELATION} = $1 AND {COUNTERS} -> 'reset_at' = {counters} -> 'reset_at' END) AS entries",
@@ -205,7 +208,8 @@ fn current_counters(timeline: Timeline) -> String {
     format!("jsonb_build_object('reset_at', {}, 'timeline', {})", reset_micros(), timeline.0)
 }
 
-/// Returns an expression for the time of the last reset in microseconds since 2000, or NULL if the server counts nothing.
+/// Returns an expression for the time of the last reset in microseconds since 2000, or NULL if the server counts
+/// nothing.
 fn reset_micros() -> String {
     format!(
         "(SELECT (extract(epoch FROM ({RESET_AT}) - timestamptz '2000-01-01Z') * 1000000)::int8

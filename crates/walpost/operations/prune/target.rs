@@ -147,7 +147,7 @@ impl Target {
                 Deletion::Outdated if may_be_outdated => may_be_outdated = false,
                 Deletion::Outdated => return Ok(0),
                 Deletion::HasSideEffects => return Err(cascade_error(self.name())),
-                Deletion::Failed(error) if writers::is_lock_conflict(&error) => wait.after(&error).await?,
+                Deletion::Failed(error) if writers::is_lock_conflict(&error) => wait.for_holders().await?,
                 Deletion::Failed(error) => return Err(error.into()),
             }
         }
@@ -164,7 +164,7 @@ impl Target {
         let wait = LockWait::new(sql, &self.table, self.lock_wait);
         loop {
             match self.try_to_drop(sql, pruner, partition, recorder).await {
-                Err(SetupError::Postgres(error)) if writers::is_lock_conflict(&error) => wait.after(&error).await?,
+                Err(SetupError::Postgres(error)) if writers::is_lock_conflict(&error) => wait.for_holders().await?,
                 result => return result,
             }
         }

@@ -1,7 +1,7 @@
 //! Lets a role without REPLICATION, such as the outbox's owner, work on a server that was promoted.
 //!
-//! That role cannot read the timeline history. It does not need to once the relay has run on the promoted server, because
-//! the relay's progress is then on the current timeline.
+//! That role cannot read the timeline history. It does not need to once the relay has run on the promoted server,
+//! because the relay's progress is then on the current timeline.
 
 use walpost_core::position::Checkpoint;
 use walpost_core::wal::startup::{ServerState, Switch};

@@ -133,8 +133,8 @@ pub async fn watch(session: &Session, partition: &Partition) -> Result<Option<i6
     session.query_value("SELECT walpost.watch_partition($1::oid::regclass)", &[&partition.id]).await
 }
 
-/// Drops a partition with this many rows, unless a row was written since [`watch`] returned this counter. Returns whether
-/// it did.
+/// Drops a partition with this many rows, unless a row was written since [`watch`] returned this counter. Returns
+/// whether it did.
 ///
 /// # Errors
 /// An open transaction is using the outbox.

@@ -1,8 +1,8 @@
 //! Deletes a batch of rows, and records its count in the same transaction.
 //!
 //! The server's counter includes a delete that was rolled back. So the delete, its record and the commit are one
-//! message, which the server finishes even if this process ends. If the delete fails, that transaction records how far it
-//! came. An archive gets the rows beforehand, from the same snapshot.
+//! message, which the server finishes even if this process ends. If the delete fails, that transaction records how far
+//! it came. An archive gets the rows beforehand, from the same snapshot.
 
 use super::{Pruner, Removed};
 use crate::catalog_sql::partition_tree;
