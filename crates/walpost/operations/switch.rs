@@ -67,7 +67,7 @@ pub(crate) async fn other_profiles(sql: &sql::Session, settings: &Settings) -> R
 }
 
 /// Returns whether the instance that reads the slot keeps its record up to date. An earlier release has none.
-pub(super) async fn is_recorded(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
+pub(crate) async fn is_recorded(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
     Ok(current(settings).running(sql).await?.is_some())
 }
 

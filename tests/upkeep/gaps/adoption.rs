@@ -1,10 +1,12 @@
 //! Rows that miss the stream before walpost has a record of their table are reported too.
 
+use std::process::{Child, Command, Stdio};
+
 use walpost_testkit::relay::{Ended, Says as _, toml_string};
 
 use super::{ERROR, MISS, WARNING, add, alarm, arrivals, begin, change, suggestions};
 use crate::support::events::{call, stop};
-use crate::support::rig::Rig;
+use crate::support::rig::{Rig, eventually};
 
 const COLUMNS: &str = "id uuid DEFAULT gen_random_uuid(), aggregateid text, payload text";
 const VIA_ROOT: &str = "ALTER PUBLICATION $ SET (publish_via_partition_root = true)";
@@ -99,6 +101,31 @@ fn each_takeover_reports_a_backlog_under_the_names_of_partitions() {
         rig.catch_up();
         assert_eq!(alarm(&rig), None, "{takeover:?}");
     }
+}
+
+#[test]
+fn via_root_refuses_beside_the_slots_reader_and_otherwise_warns_of_its_backlog() {
+    let rig = left_by_connector("");
+    change(&rig, &[MISS]);
+    call(&rig, "init").assert_said(4, &["[publication_by_partition]", "a publication of its own"]);
+    let mut connector = start_reader(&rig);
+    eventually("the slot's reader", || rig.walsender().is_some());
+    call(&rig, "init --alter-publication via-root").assert_said(4, &["[publication_shared] … another program"]);
+    assert_eq!(rig.value("SELECT pubviaroot FROM pg_publication"), "f");
+    connector.kill().unwrap();
+    connector.wait().unwrap();
+    eventually("an idle slot", || rig.walsender().is_none());
+    call(&rig, "init --alter-publication via-root").assert_said(0, &[WARNING, "replay --gap"]);
+    assert_eq!(rig.value("SELECT pubviaroot FROM pg_publication"), "t");
+}
+
+/// Starts a program that streams from the slot, as a connector would.
+fn start_reader(rig: &Rig) -> Child {
+    let name = rig.database.name();
+    let mut reader = Command::new("pg_recvlogical");
+    reader.args(["--dbname", &rig.database.url(), "--slot", name, "--start", "--no-loop", "--file", "-"]);
+    reader.args(["--option", "proto_version=1", "--option", &format!("publication_names={name}")]);
+    reader.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
 }
 
 #[test]

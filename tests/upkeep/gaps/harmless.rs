@@ -4,7 +4,7 @@ use walpost_testkit::consumer::Received;
 use walpost_testkit::producer::produce_at;
 use walpost_testkit::relay::{Says as _, toml_string};
 
-use super::{ERROR, MISS, WARNING, add, alarm, arrivals, begin, change, plain};
+use super::{ERROR, JOIN, MISS, SAME_OPTIONS, WARNING, add, alarm, arrivals, begin, change, plain};
 use crate::support::events::{call, counts, stop};
 use crate::support::manual::{blocks, read};
 use crate::support::rig::{LIMIT, Rig, eventually};
@@ -135,25 +135,26 @@ fn expire_records(rig: &Rig, topic: &str) {
 
 #[test]
 fn rows_that_were_written_again_are_not_missing_if_the_broker_has_removed_records() {
-    let rewrites = [
-        "ALTER TABLE events ALTER id TYPE bigint",
-        "UPDATE events SET payload = payload; ALTER PUBLICATION $ SET (publish = 'insert')",
-        "ALTER TABLE events RENAME TO old; CREATE TABLE events (LIKE old INCLUDING ALL); DROP PUBLICATION $;
-         INSERT INTO events TABLE old; CREATE PUBLICATION $ FOR ALL TABLES",
+    let copy = "ALTER TABLE events RENAME TO old; CREATE TABLE events (LIKE old INCLUDING ALL);
+                INSERT INTO events TABLE old";
+    let cases: [(&str, &[&str]); 3] = [
+        ("FOR ALL TABLES", &["ALTER TABLE events ALTER id TYPE bigint"]),
+        ("FOR ALL TABLES", &["UPDATE events SET payload = payload", SAME_OPTIONS]),
+        ("FOR TABLE events", &[copy, JOIN]),
     ];
-    for rewrite in rewrites {
+    for (tables, rewrite) in cases {
         let mut rig = Rig::empty("gap_rewrite");
         rig.sql("CREATE TABLE events (id serial PRIMARY KEY, aggregateid text, payload text)");
         let topic = rig.add_table("public.events", "events", &[]);
-        change(&rig, &["CREATE PUBLICATION $ FOR ALL TABLES"]);
+        change(&rig, &[&format!("CREATE PUBLICATION $ {tables}")]);
         add(&rig, "expired");
         expire_records(&rig, &topic);
         let rig = begin(rig);
-        change(&rig, &[&format!("BEGIN; {rewrite}; COMMIT")]);
+        change(&rig, rewrite);
         rig.run_until_now();
         let found = counts(&call(&rig, "reconcile --gap --json"));
-        assert!(found.contains("unverifiable=1") && !found.contains("missing"), "{rewrite}: {found}");
+        assert!(found.contains("unverifiable=1") && !found.contains("missing"), "{rewrite:?}: {found}");
         call(&rig, "reconcile --gap --publish-missing --yes");
-        assert_eq!(arrivals(&rig, "expired"), 0, "{rewrite}");
+        assert_eq!(arrivals(&rig, "expired"), 0, "{rewrite:?}");
     }
 }

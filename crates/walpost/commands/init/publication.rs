@@ -1,5 +1,7 @@
 //! `walpost init --alter-publication`: changes a publication in use, and records that no row was skipped.
 
+mod backlog;
+
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::chain;
@@ -58,6 +60,7 @@ pub(crate) async fn alter_publication(
         let owner = owner_after_narrowing(&sql, &publication.name, &outboxes).await?;
         statements.push(change.sql(publication, &Vec::from_iter(&outboxes), &owner));
     }
+    backlog::check(&sql, &settings, &publications, change, is_dry_run).await?;
     let script = statements.join(";\n");
     if is_dry_run {
         say!("{script};\n-- dry run: nothing was changed");

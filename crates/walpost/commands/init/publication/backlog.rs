@@ -1,0 +1,59 @@
+//! Says what it does to the relay's own slot when a publication begins to send partitions under their root's name.
+//!
+//! The rows that already wait in the slot keep the names of their partitions, and the relay skips those. A connector that
+//! still reads the slot gets the later rows under the root's name, and its table filter may drop them without a trace.
+
+use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::table::TableName;
+use walpost_postgres::admin::inspect::{self, Publication};
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::continuity::PublicationChange;
+
+use super::refusal;
+use crate::backends::factory;
+use crate::config::Settings;
+use crate::exit::CommandError;
+use crate::operations::{added_outboxes, switch};
+use crate::output;
+
+/// Refuses the change while another program reads the slot, and otherwise warns of the slot's backlog.
+pub(super) async fn check(
+    sql: &sql::Session,
+    settings: &Settings,
+    publications: &[Publication],
+    change: PublicationChange,
+    is_dry_run: bool,
+) -> Result<(), CommandError> {
+    if change == PublicationChange::OnlyInserts || publications.iter().all(|publication| publication.via_root) {
+        return Ok(());
+    }
+    let slot = settings.slot();
+    let Some(state) = inspect::slot_state(sql, slot).await? else { return Ok(()) };
+    for table in partitioned_outboxes(sql, settings).await? {
+        // A dry run may use a role that cannot read the relay's records.
+        if state.active_pid.is_some() && !is_dry_run && !switch::is_recorded(sql, settings).await? {
+            let cause = format!(
+                "another program is reading the slot \"{slot}\", and may ignore the rows of {table} once they have that \
+                 name"
+            );
+            let hint = Hint::new("give the relay a publication of its own, as docs/handover.md shows");
+            return Err(refusal(codes::PUBLICATION_SHARED, cause, hint));
+        }
+        if added_outboxes::records(sql, settings).was_written(&table).await? {
+            let what = format!("the relay will skip any rows of {table} that already wait in the slot \"{slot}\"");
+            let hint = Hint::new("the relay then reports a gap. Once it runs, to send those rows, run: ");
+            output::warning(
+                &Diagnostic::new(codes::OUTBOX_ROWS_MAYBE_SKIPPED, what)
+                    .cause("they keep the names of their partitions")
+                    .hint(hint.walpost("replay --gap --yes")),
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn partitioned_outboxes(sql: &sql::Session, settings: &Settings) -> Result<Vec<TableName>, CommandError> {
+    let mut paths = inspect::insert_paths(sql, &factory::subject(settings).outboxes).await?;
+    paths.retain(|path| path.partitions().next().is_some());
+    Ok(paths.into_iter().map(|path| path.outbox).collect())
+}
