@@ -142,7 +142,7 @@ const PUBLICATIONS: [(u32, &str); 12] = [
     (14, "TABLE leaf, other.root"),
     (15, "TABLE ONLY plain (a, b) WHERE (a > 1), leaf WHERE (b <> 'x')"),
     (15, r#"TABLE odd WHERE (created || "Two ""words""" <> 'it''s specific_catalog' AND "user" IN (1, 2))"#),
-    (15, "TABLE odd WHERE (specific_schema IS NULL OR lower(created) LIKE E'a\\n%')"),
+    (15, "TABLE odd WHERE (specific_schema IS NULL OR lower(created) LIKE 'a\\_%')"),
     (15, "TABLE wide WHERE (column_1 < column_90)"),
     (15, "TABLES IN SCHEMA public"),
     (15, "TABLES IN SCHEMA other"),
