@@ -1,6 +1,7 @@
 //! Webhooks behind nginx, through a proxy, and with tokens.
 
 use std::fs;
+use std::net::TcpListener;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -152,6 +153,31 @@ fn token_comes_from_an_endpoint_or_a_command_and_is_renewed() {
         total += 1;
         shop.expect(&receiver, total)[0].header("authorization") == Some("Bearer second")
     });
+}
+
+#[test]
+#[ignore = "slow: waits for several takeover checks"]
+fn standby_keeps_its_webhook_token() {
+    let (mut shop, _receiver, certificates) = open();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let _active = shop.rig.start_streaming();
+    set_url(&mut shop, "http", listener.local_addr().unwrap().port());
+    let endpoint = TokenEndpoint::start(&certificates, USER, PASSWORD, Duration::from_hours(1)).unwrap();
+    shop.set(SECTION, "token_url", &format!("'{}'", endpoint.url()));
+    shop.set(SECTION, "ca_file", &format!("{:?}", certificates.authority));
+    shop.set(SECTION, "client_id", &format!("'{USER}'"));
+    shop.set(SECTION, "client_secret", &format!("'{PASSWORD}'"));
+    shop.set("http", "stalled_after_ms", "1000");
+    let _standby = shop.rig.start();
+    let mut probes = Vec::new();
+    eventually("takeover checks", || {
+        probes.extend(listener.accept().ok());
+        probes.len() >= 5
+    });
+    let issued = endpoint.state().issued.len();
+    // The sink and the first check may both ask before either has a token.
+    assert!((1..=2).contains(&issued), "{issued} tokens");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Keeps a bearer token from a command or an OAuth endpoint valid.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
@@ -23,9 +23,19 @@ const KEYS: KeyNames = KeyNames {
 /// The least time between two requests for a token.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The greatest age at which an endpoint's token is replaced while the receiver rejects each new one.
+const LONGEST_PAUSE: Duration = Duration::from_mins(5);
+
+/// The settings for which an endpoint issues a token.
+type Identity = [String; 5];
+
+/// The state of the last login at an endpoint. Identity providers limit or bill their tokens, and each takeover check of
+/// a standby builds a new login.
+static LAST_STATE: Mutex<Option<(Identity, Arc<Mutex<State>>)>> = Mutex::new(None);
+
 pub(super) struct Login {
     source: Source,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
     /// Lets one request at a time fetch a token.
     turn: tokio::sync::Mutex<()>,
 }
@@ -45,6 +55,8 @@ struct State {
     is_rejected: bool,
     /// Whether the token has replaced one that the receiver rejected.
     is_replacement: bool,
+    /// The age from which an endpoint's token is replaced if it is rejected. It doubles while new tokens do not help.
+    pause: Duration,
 }
 
 impl State {
@@ -63,6 +75,10 @@ impl State {
             Ok(token) => {
                 self.renew_after = token.renew_after;
                 self.is_replacement = std::mem::take(&mut self.is_rejected);
+                self.pause = match self.is_replacement {
+                    true => (self.pause * 2).clamp(FETCH_INTERVAL, LONGEST_PAUSE),
+                    false => Duration::ZERO,
+                };
                 self.token = Some(token);
             }
             Err(error) => {
@@ -105,7 +121,11 @@ impl Login {
                 return Err(OptionError::new("", reason));
             }
         };
-        Ok(Some(Self { source, state: Mutex::default(), turn: tokio::sync::Mutex::default() }))
+        let state = match &source {
+            Source::Endpoint(endpoint) => shared_state(endpoint),
+            Source::Command(_) => Arc::default(),
+        };
+        Ok(Some(Self { source, state, turn: tokio::sync::Mutex::default() }))
     }
 
     pub(super) fn endpoint(&self) -> Option<&Endpoint> {
@@ -135,7 +155,8 @@ impl Login {
             return true;
         }
         state.is_rejected = true;
-        state.renew_after = Duration::ZERO;
+        let pause = if self.endpoint().is_some() { state.pause } else { Duration::ZERO };
+        state.renew_after = state.renew_after.min(pause);
         !state.is_replacement
     }
 
@@ -147,5 +168,32 @@ impl Login {
                 printed.unwrap_or_else(|_| Err(TokenError::timed_out(COMMAND_KEY)))
             }
         }
+    }
+}
+
+/// Returns the state of the last login if it had the same settings, and otherwise a new one.
+fn shared_state(endpoint: &Endpoint) -> Arc<Mutex<State>> {
+    let Endpoint { url, client_id, client_secret, scope, audience, .. } = endpoint;
+    let identity = [url.to_string(), client_id.clone(), client_secret.clone(), scope.clone(), audience.clone()];
+    let mut last = lock(&LAST_STATE);
+    last.take_if(|(known, _)| *known != identity);
+    let (_, state) = last.get_or_insert_with(|| (identity, Arc::default()));
+    Arc::clone(state)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejected_tokens_are_replaced_less_and_less_often() {
+        let mut state = State::default();
+        let mut seconds = Vec::new();
+        for is_rejected in [false, true, true, true, false] {
+            state.is_rejected = is_rejected;
+            state.update(Ok(Token::new("token".to_owned(), Duration::from_hours(1))));
+            seconds.push(state.pause.as_secs());
+        }
+        assert_eq!(seconds, [0, 1, 2, 4, 0]);
     }
 }
