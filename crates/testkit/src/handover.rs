@@ -36,7 +36,7 @@ const PARTITIONS: i32 = 3;
 
 /// The relay's own publication, as the manual names it.
 const OWN_PUBLICATION: &str = "walpost";
-const MANUAL: &str = include_str!("../../../docs/handover.md");
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/handover.md");
 /// The common start of the codes that report a gap, or a possible one.
 const GAP: &str = "[outbox_rows_";
 
@@ -276,7 +276,8 @@ impl Scenario {
 
     /// Follows the manual: creates the publication, and waits until Debezium has moved the slot past it.
     fn add_own_publication(&self, walpost: &mut Walpost) -> Result<(), Error> {
-        let statement = MANUAL.lines().find(|line| line.starts_with("CREATE PUBLICATION"));
+        let manual = std::fs::read_to_string(MANUAL).map_err(Error::io("read the manual"))?;
+        let statement = manual.lines().find(|line| line.starts_with("CREATE PUBLICATION"));
         self.database.psql(statement.ok_or_else(|| Error::Undone("the manual creates no publication".to_owned()))?)?;
         walpost.set_variable("WALPOST_SOURCE__PUBLICATION", OWN_PUBLICATION);
         let first = walpost.call(&["check"])?;
