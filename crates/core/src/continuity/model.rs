@@ -374,7 +374,7 @@ impl World {
                 self.records.outboxes[0].gap =
                     Some(StoredGap { since, details: Some(details), stored_at: now, is_rewritten: false });
             }
-            Write::CloseGap(_) => self.records.outboxes[0].gap = None,
+            Write::CloseGap(_) => self.records.outboxes.iter_mut().for_each(|record| record.gap = None),
             Write::BeginPeriod { table, setup, awaits_start, is_backfilled } => {
                 *periods = vec![Period {
                     table,

@@ -21,7 +21,9 @@ pub(super) async fn review(sql: &Session, outbox: &mut Outbox<'_>, request: &Req
         return Ok(());
     }
     if let Some(problem) = Problem::find(&table, &usage) {
-        let text = format!("{}. Either {}", problem.message(), problem.hint());
+        let for_polling =
+            if request.is_polling { "" } else { " With --poll, this command writes a file for poll mode." };
+        let text = format!("{}.{for_polling} Either {}", problem.message(), problem.hint());
         outbox.remarks.decisions.push(("unique_index", text));
     }
     if let Some(index) = one_row_for_each_key(&table, outbox) {

@@ -9,8 +9,8 @@ use crate::hint::quoted;
 use crate::output::{self, counted};
 
 /// A slot's `catalog_xmin` advances when its reader confirms later WAL.
-const LET_THE_READER_PASS: &str = "if the slot's present reader publishes this table, let it run until this warning \
-                                   ends, and only then start walpost with this file";
+const LET_THE_READER_PASS: &str = "if a connector or a relay still publishes this table from the slot, let it run until \
+                                   this warning ends. Only then switch to this file";
 
 /// What decides which commands can end a gap.
 #[derive(Debug, Clone)]
@@ -61,8 +61,8 @@ fn message(change: Change) -> &'static str {
              for a while before that"
         }
         Change::NewerThanBacklog => {
-            "the table's publication was created, altered or given the table shortly before or after the slot's position. \
-             If it was after, the stream omits the rows from in between"
+            "the publication, its options or the table's membership may be newer than rows in the slot. PostgreSQL does \
+             not send such rows to the relay, so their events may be missing"
         }
         Change::Moved => {
             "the table was moved between schemas. Rows are missing only if they were inserted while its schema was not \
@@ -132,15 +132,17 @@ fn remedy(open: &OpenGap, circumstances: &Circumstances) -> Hint {
 
 fn choices(open: &OpenGap, circumstances: &Circumstances) -> Hint {
     let table = &open.table;
-    let is_possible = open.gap.details.certainty == Certainty::Possible;
-    if circumstances.has_new_deletes || open.gap.details.has_rows_elsewhere {
+    let details = &open.gap.details;
+    // Unlike a rewrite, a publication that may be newer than the backlog has often cost rows.
+    let is_usually_harmless = details.certainty == Certainty::Possible && details.change != Change::NewerThanBacklog;
+    if circumstances.has_new_deletes || details.has_rows_elsewhere {
         let send = replay("to send the rows that the table still has", table);
-        if is_possible {
+        if is_usually_harmless {
             return accept("if you know that the change was harmless", table).also(send);
         }
         return send.also(accept("others may have been removed, so to end this report afterwards", table));
     }
-    let compare = match (circumstances.can_compare, is_possible) {
+    let compare = match (circumstances.can_compare, is_usually_harmless) {
         (false, _) => Hint::default(),
         (true, true) => Hint::new("to verify that they have arrived, run: ").walpost("reconcile --gap"),
         (true, false) => {
@@ -148,7 +150,7 @@ fn choices(open: &OpenGap, circumstances: &Circumstances) -> Hint {
         }
     };
     let send = replay("to send all rows that may be missing, and the later ones of their keys", table);
-    if is_possible {
+    if is_usually_harmless {
         return compare.also(accept("if you know that the change was harmless", table)).also(send);
     }
     compare.also(send).also(accept("to give them up", table))

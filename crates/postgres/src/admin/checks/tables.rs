@@ -6,6 +6,7 @@ use walpost_core::util::nearest::nearest;
 
 use super::{Finding, quote_identifier, quote_table};
 use crate::admin::inspect::{InspectedTable, Inspection, OutboxSubject, Publication, PublishedTable, Subject, Table};
+use crate::admin::publication_change::PublicationChange;
 use crate::admin::publication_sql;
 
 /// Reports inheritance children of an outbox, whose rows are skipped. pgoutput sends a row under the name of its own
@@ -130,7 +131,7 @@ fn shape(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
         ));
     }
     if let Some(root) = &table.root {
-        let message = format!("the table is a partition of {root}, so its rows are sent under that name");
+        let message = format!("the table is a partition of {root}, and walpost reads such rows only under that name");
         found.push(Finding::error(
             codes::OUTBOX_PUBLISHED_AS_ANCESTOR,
             &name,
@@ -204,8 +205,10 @@ fn published(inspection: &Inspection, subject: &OutboxSubject, table: &Table, fo
 }
 
 fn via_root_hint(inspection: &Inspection, publication: &Publication) -> Hint {
-    let hint = Hint::new("run: ").sql(publication.publish_via_root_sql());
-    if inspection.slot.is_some() { publication_sql::with_backlog_caution(hint) } else { hint }
+    if inspection.slot.is_some() {
+        return publication_sql::with_backlog_caution(PublicationChange::ViaRoot.hint());
+    }
+    Hint::new("run: ").sql(publication.publish_via_root_sql())
 }
 
 /// Reports an outbox that no publication contains. Returns `None` if no publication exists, which is reported
