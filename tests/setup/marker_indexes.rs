@@ -75,6 +75,8 @@ fn init_refuses_each_kind_of_index_that_needs_a_marker() {
         ("is_pending boolean DEFAULT true", "(aggregateid) WHERE is_pending"),
         ("is_pending boolean DEFAULT true", "(aggregateid, is_pending)"),
         ("published smallint NOT NULL DEFAULT 0", "(aggregateid) WHERE published = 0"),
+        ("processed smallint NOT NULL", "(aggregateid) WHERE processed = 0"),
+        ("kafka_status text DEFAULT 'N'", "(aggregateid) WHERE kafka_status = 'N'"),
         (STATUS, "(aggregateid) WHERE status = 'NEW'"),
         (STATUS, "(aggregateid) WHERE status IN ('NEW', 'FAILED')"),
         (STATUS, "(aggregateid) WHERE status NOT IN ('SENT', 'FAILED')"),

@@ -13,7 +13,6 @@ use crate::operations::continuity::report::{self, Circumstances, SlotCondition};
 use crate::operations::continuity::{self, Continuity, closing};
 use crate::operations::rows::tables::time_column;
 use crate::operations::{added_outboxes, backfill};
-use crate::wall_clock::wall_clock;
 
 pub(crate) async fn skipped_rows(context: &Context) -> Checked {
     let settings = &context.configured;
@@ -97,19 +96,29 @@ pub(super) async fn unreadable_slot(context: &Context) -> Checked {
 }
 
 async fn new_slot_hint(context: &Context) -> Result<Hint, PostgresError> {
+    let stored = context.position().await?.stored.as_ref().ok().and_then(Option::as_ref);
+    // A fill starts from the relay's own progress, which a relay lacks after a handover.
+    let Some(last_commit) = stored.and_then(|stored| stored.commit_time) else {
+        let keep = "if another program has read this slot, set source.publication to the publication that it used, \
+                    which loses nothing. Otherwise ";
+        return Ok(recreate_hint(keep));
+    };
     if !can_fill(context).await? {
-        return Ok(Hint::new("a fill is not possible here, so record the gap with: ")
-            .walpost("init")
-            .text(", replace the slot with: ")
-            .walpost("repair --recreate --accept-gap --yes")
-            .text(", and send the rows with: ")
-            .walpost("replay --gap --yes"));
+        return Ok(recreate_hint("a fill is not possible here, so "));
     }
     // The fill also selects every row that the relay has not settled, whatever its time is.
-    let stored = context.position().await?.stored.as_ref().ok().and_then(Option::as_ref);
-    let since = stored.and_then(|stored| stored.commit_time).unwrap_or_else(wall_clock).to_rfc3339();
+    let since = last_commit.to_rfc3339();
     Ok(Hint::new("to replace the slot, and send the missed rows from the table, run: ")
         .walpost(format!("repair --fill --since {since} --yes")))
+}
+
+fn recreate_hint(introduction: &str) -> Hint {
+    Hint::new(format!("{introduction}record the gap with: "))
+        .walpost("init")
+        .text(", replace the slot with: ")
+        .walpost("repair --recreate --accept-gap --yes")
+        .text(", and send the rows with: ")
+        .walpost("replay --gap --yes")
 }
 
 /// Returns whether the relay has a checkpoint, and each outbox has something that gives its rows a time.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::continuity::Event;
+use walpost_core::internal::continuity::{Change, Event};
 use walpost_core::internal::lasting::log_finding;
 use walpost_core::internal::{Finding, Hint, Severity};
 use walpost_core::port::Checkpoints;
@@ -28,7 +28,7 @@ use crate::backends::dlq::AnyDlq;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::continuity::{self, Continuity};
+use crate::operations::continuity::{self, Continuity, report};
 use crate::operations::error::{SetupError, start_error};
 use crate::operations::rows::coverage;
 use crate::operations::rows::lineage::Lineage;
@@ -63,16 +63,18 @@ pub async fn create(settings: &Settings) -> Result<(), SetupError> {
     create_prepared(settings, preparation).await
 }
 
-/// Like [`create`], for a caller that is about to replace the checkpoint. The current checkpoint need not match the
-/// slot. The caller has [refused foreign code](refuse_foreign_code).
+/// Inspects the database for a caller that is about to replace the checkpoint. The current checkpoint need not match the
+/// slot.
 ///
 /// # Errors
-/// Fails if a server is unreachable or the plan cannot be applied.
-pub(crate) async fn create_for_another_checkpoint(settings: &Settings) -> Result<(), SetupError> {
-    create_prepared(settings, Preparation::inspect(settings, Caller::Relay, &Extras::default(), |_| false).await?).await
+/// Fails if a server is unreachable.
+pub(crate) async fn inspect_for_another_checkpoint(settings: &Settings) -> Result<Preparation, SetupError> {
+    refuse_foreign_code(&settings.connect(STATEMENT_TIMEOUT).await?, settings).await?;
+    Preparation::inspect(settings, Caller::Relay, &Extras::default(), |_| false).await
 }
 
-async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> Result<(), SetupError> {
+/// Applies the plan, and logs each step.
+pub(crate) async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> Result<(), SetupError> {
     preparation.check_obstacles()?;
     preparation.check_privileges()?;
     if let Some(message) = create_dlq_topic(settings).await? {
@@ -213,7 +215,17 @@ impl Preparation {
         if self.plan.creates_slot() {
             return Ok(Vec::new());
         }
-        Ok(continuity::foresee_adoption(&self.sql, settings).await?)
+        let mut warnings = continuity::foresee_adoption(&self.sql, settings).await?;
+        // The plan of gaps sees such a table only once it is published.
+        if self.store.keeps_a_checkpoint() && !self.has_checkpoint() {
+            for table in &self.plan.added_tables {
+                if added_outboxes::records(&self.sql, settings).was_written(table).await? {
+                    let has_reader = self.facts.slot.as_ref().is_some_and(|slot| slot.active_pid.is_some());
+                    warnings.push(report::adoption(table, Change::NewerThanBacklog, has_reader));
+                }
+            }
+        }
+        Ok(warnings)
     }
 
     /// Warns about the tables that the role could neither create nor use.

@@ -154,6 +154,8 @@ fn the_hints_recover_a_backlog_that_is_older_than_the_relays_own_publication() {
         call(&rig, &suggestions(&init, WARNING)[0]).assert_success();
     } else {
         assert!(init.output.says("[slot_before_publication]"), "{init:?}");
+        // With a time column, a fill would be possible, but it would not find the backlog.
+        rig.sql("ALTER TABLE events ADD created_at timestamptz DEFAULT now() - interval '1 day'");
         for command in suggestions(&call(&rig, "check"), "[slot_before_publication]") {
             call(&rig, &command).assert_success();
         }
@@ -176,6 +178,47 @@ fn a_table_that_joined_the_publication_or_was_unlogged_during_the_backlog_has_a_
         call(&rig, "init").assert_said(0, &[WARNING]);
         assert_eq!(alarm(&rig), Some(WARNING));
     }
+}
+
+#[test]
+fn a_table_that_walpost_adds_for_another_programs_slot_has_a_gap_from_the_backlog_on() {
+    for takeover in [Takeover::Init, Takeover::Import] {
+        for deletes_rows in [false, true] {
+            let mut rig = left_by_connector("");
+            rig.sql("CREATE PUBLICATION own WITH (publish = 'insert', publish_via_partition_root)");
+            rig.configure(|config| config.set("source", "publication", &toml_string("own")));
+            advance_slot(&rig);
+            change(&rig, &[MISS]);
+            if deletes_rows {
+                rig.sql("ALTER TABLE events_all REPLICA IDENTITY FULL; DELETE FROM events");
+            }
+            eventually("the statistics", || {
+                let deletes = rig.value("SELECT pg_stat_get_tuples_deleted('events_all'::regclass) > 0");
+                (deletes == "t") == deletes_rows
+            });
+            assert!(take_over(&mut rig, takeover).says(WARNING), "{takeover:?}");
+            rig.run_until_now();
+            assert_eq!(alarm(&rig), Some(if deletes_rows { WARNING } else { ERROR }), "{takeover:?}");
+            call(&rig, "replay --gap --yes");
+            assert_eq!(["history", "missed"].map(|key| arrivals(&rig, key)), [0, usize::from(!deletes_rows)]);
+            assert_eq!(alarm(&rig).is_some(), deletes_rows, "{takeover:?}");
+        }
+    }
+}
+
+#[test]
+fn another_publication_before_the_first_start_has_a_gap_from_the_backlog_on() {
+    let mut rig = left_by_connector("WITH (publish_via_partition_root)");
+    rig.sql("CREATE PUBLICATION own WITH (publish_via_partition_root)");
+    advance_slot(&rig);
+    change(&rig, &[MISS]);
+    call(&rig, "init --with-prune").assert_success();
+    rig.sql("ALTER PUBLICATION own ADD TABLE events");
+    rig.configure(|config| config.set("source", "publication", &toml_string("own")));
+    rig.run_until_now();
+    call(&rig, "replay --gap --yes").assert_success();
+    assert_eq!(["history", "missed"].map(|key| arrivals(&rig, key)), [0, 1]);
+    assert_eq!(alarm(&rig), None);
 }
 
 #[test]
@@ -237,4 +280,16 @@ fn a_start_without_init_records_an_empty_outbox_so_that_a_rollback_cannot_skip_i
     rig.sql("INSERT INTO billing (aggregateid) VALUES ('missed')");
     rig.run_until_now();
     assert_eq!(alarm(&rig), Some(ERROR));
+}
+
+#[test]
+fn a_pattern_in_place_of_listed_tables_has_a_gap_only_if_it_matches_another_one_with_rows() {
+    for (pattern, expected) in [("public.event*", None), ("public.*", Some(ERROR))] {
+        let mut rig = with_unlisted_table();
+        rig.sql("INSERT INTO billing (aggregateid) VALUES ('missed')");
+        rig.catch_up();
+        rig.configure(|config| config.outbox_key("table_pattern", &toml_string(pattern)));
+        rig.run_until_now();
+        assert_eq!(alarm(&rig), expected, "{pattern}");
+    }
 }

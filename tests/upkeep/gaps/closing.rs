@@ -4,7 +4,7 @@ use walpost_testkit::relay::Says as _;
 
 use super::{ERROR, JOIN, LEAVE, MISS, NO_INSERTS, SAME_OPTIONS, WARNING};
 use super::{add, alarm, arrivals, change, plain, suggestions};
-use crate::support::events::call;
+use crate::support::events::{call, prune_published};
 use crate::support::rig::{Rig, eventually, while_locked};
 
 const STAYS_OPEN: &str = "[gap_stays_open]";
@@ -185,4 +185,26 @@ fn a_removal_keeps_the_gap_open_whatever_follows_it() {
         call(&rig, "replay --gap --yes").assert_said(0, &[STAYS_OPEN]);
         assert_eq!(alarm(&rig), Some(ERROR), "{removal:?}");
     }
+}
+
+#[test]
+fn the_prunes_of_a_dropped_partition_excuse_no_deletes_in_a_gap() {
+    let mut rig = Rig::empty("gap_dropped_partition");
+    rig.sql(
+        "CREATE TABLE events (id serial, aggregateid text, payload text) PARTITION BY LIST (aggregateid);
+         CREATE TABLE events_old PARTITION OF events FOR VALUES IN ('first');
+         CREATE TABLE events_new PARTITION OF events DEFAULT",
+    );
+    rig.add_table("public.events", "events", &[]);
+    call(&rig, "init --with-prune").assert_success();
+    rig.sql("INSERT INTO events (aggregateid) SELECT 'first' FROM generate_series(1, 50)");
+    rig.catch_up();
+    prune_published(&rig).assert_said(0, &["removed 50 rows"]);
+    rig.sql("DROP TABLE events_old");
+    rig.catch_up();
+    change(&rig, &[LEAVE, MISS, JOIN, "DELETE FROM events"]);
+    eventually("the statistics", || rig.value("SELECT pg_stat_get_tuples_deleted('events_new'::regclass)") == "1");
+    rig.run_until_now();
+    assert!(call(&rig, "replay --gap --yes").log.says("[gap_stays_open]"));
+    assert_eq!(alarm(&rig), Some(ERROR));
 }

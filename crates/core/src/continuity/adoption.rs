@@ -27,8 +27,9 @@ pub(super) fn change_in_backlog(records: &Records, catalog: &Catalog, outbox: &O
 }
 
 fn has_unexplained_late_entry(records: &Records, backlog: &Backlog, outbox: &OutboxFacts) -> bool {
-    // The record of a table that setup has added shows whether it had rows then.
-    if records.was_added(&outbox.table) {
+    // The record of a table that setup has added shows whether it had rows then. Another program's backlog can also have
+    // rows that were deleted since.
+    if records.was_added(&outbox.table) && records.has_entries() {
         return outbox.entries.iter().all(|entry| backlog.is_altered_since(entry, backlog.xid));
     }
     backlog.late_entry(outbox).is_some()
@@ -73,8 +74,15 @@ impl Planner<'_> {
             return;
         }
         self.plan.notices.push(Notice::Adopted { table: outbox.table.clone(), change });
-        if self.stores_state() {
-            self.open_gap(&outbox.table, change, backlog.start());
+        if !self.stores_state() {
+            return;
+        }
+        match self.gaps.get_mut(&outbox.table) {
+            // The record counts all rows of the table, but the other program has published those before the backlog.
+            Some(gap) if gap.details.change == Change::Added && !self.records.has_entries() => {
+                gap.begin_at(backlog.start());
+            }
+            _ => self.open_gap(&outbox.table, change, backlog.start()),
         }
     }
 

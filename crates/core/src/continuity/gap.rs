@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Period;
+use super::{Moment, Period};
 use crate::table::TableName;
 use crate::time::Timestamp;
 
@@ -123,6 +123,12 @@ impl Gap {
             has_rows_elsewhere: first.has_rows_elsewhere || second.has_rows_elsewhere,
         };
         Self { since: self.since.min(later.since), details }
+    }
+
+    /// Moves its start to a moment at which the count of deletes is unknown.
+    pub(super) fn begin_at(&mut self, start: Moment) {
+        self.since = start.time;
+        self.details = GapDetails { from_xid: start.xid, kept_xid: start.xid, deletes: 0, ..self.details };
     }
 
     /// Forgets the numbers that mean nothing for another table or on another server.

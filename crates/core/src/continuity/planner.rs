@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::evidence::{self, Evidence};
 use super::gap::EARLIEST;
 use super::{
-    Assessment, Catalog, Change, Entries, Event, FormerTable, Gap, GapDetails, Moment, Notice, Obstacle, OpenGap,
-    OutboxFacts, OutboxRecord, Plan, Records, Write,
+    Assessment, Backlog, Catalog, Change, Entries, Event, FormerTable, Gap, GapDetails, Moment, Notice, Obstacle,
+    OpenGap, OutboxFacts, OutboxRecord, Plan, Records, Write,
 };
 use crate::table::TableName;
 use crate::time::Timestamp;
@@ -141,7 +141,8 @@ impl<'a> Planner<'a> {
         if let Some((Evidence { change, .. }, assessment)) = worst.zip(assessment) {
             self.plan.notices.push(Notice::Changed { table: outbox.table.clone(), change, assessment });
             if assessment != Assessment::Harmless {
-                self.open_gap(&outbox.table, change, self.last_intact(outbox));
+                let start = self.unread_backlog(outbox, change).unwrap_or_else(|| self.last_intact(outbox));
+                self.open_gap(&outbox.table, change, start);
             }
         }
         self.note_late_entry(outbox, worst.map(|evidence| evidence.change));
@@ -169,6 +170,18 @@ impl<'a> Planner<'a> {
             all.extend(evidence::in_entries(self.records, self.catalog, outbox, self.event.is_watched()));
         }
         evidence::worst(all, self.event.is_watched())
+    }
+
+    /// Returns the start of the backlog, if another publication takes over before the relay has streamed. That affects the
+    /// whole backlog, including its rows from before setup's check.
+    fn unread_backlog(&self, outbox: &OutboxFacts, change: Change) -> Option<Moment> {
+        let records = self.records;
+        let is_switch = matches!(change, Change::PublicationReplaced | Change::NewerThanBacklog);
+        let has_started = records.period(&outbox.table).is_some_and(|period| period.awaits_start.is_none());
+        if !is_switch || has_started || records.has_published() || matches!(self.event, Event::Check { .. }) {
+            return None;
+        }
+        self.catalog.backlog.as_ref().map(Backlog::start)
     }
 
     /// Returns a moment before which a new gap cannot have begun, because a check would have noticed it.

@@ -137,6 +137,11 @@ impl Records {
         self.outbox(table).is_some_and(|record| record.was_added)
     }
 
+    /// Returns whether the entries of any outbox are stored, which shows that the slot is already the relay's.
+    pub(super) fn has_entries(&self) -> bool {
+        self.entries.as_ref().is_some_and(|entries| !entries.is_empty())
+    }
+
     /// Returns whether the checkpoint shows that the relay has published an event.
     pub(super) fn has_published(&self) -> bool {
         self.last_commit.is_some()

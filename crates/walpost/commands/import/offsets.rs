@@ -38,7 +38,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::continuity;
 use crate::operations::error::SetupError;
-use crate::operations::setup::{create_for_another_checkpoint, refuse_foreign_code};
+use crate::operations::setup::{create_prepared, inspect_for_another_checkpoint};
 use crate::output::{self, Problem};
 
 /// A generous limit: a real offsets file is a few kilobytes.
@@ -173,13 +173,12 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
 
 /// Warns of a backlog that the relay may not deliver, and creates the tables that the connector did not need.
 async fn prepare(settings: &Settings) -> Result<(), CommandError> {
-    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    refuse_foreign_code(&sql, settings).await?;
-    let warnings = continuity::foresee_adoption(&sql, settings).await?;
+    let preparation = inspect_for_another_checkpoint(settings).await?;
+    let warnings = preparation.adoption_warnings(settings).await?;
     for warning in checks::gaps::with_unreadable_slot(settings, warnings).await? {
         output::error_problem(&Problem::new("warning", warning));
     }
-    Ok(create_for_another_checkpoint(settings).await?)
+    Ok(create_prepared(settings, preparation).await?)
 }
 
 /// Reads the state of the server and the slot. Fails if the slot is missing or in use.

@@ -22,7 +22,7 @@ use super::checklist::{Checklist, hash_of};
 use super::{Continuity, apply, is_watched};
 use crate::config::Settings;
 use crate::operations::error::SetupError;
-use crate::operations::rows::changes::Changes;
+use crate::operations::rows::changes::{Changes, vanished_deletes};
 use crate::operations::rows::{coverage, tables};
 
 /// How long a command waits for the transactions that may have written during a gap.
@@ -193,7 +193,11 @@ pub(crate) async fn has_new_deletes(
     if changes.deletes() == gap.details.deletes {
         return Ok(false);
     }
-    Ok(changes.deleted(sql, table, gap.details.kept_xid).await? == Deleted::Unexplained)
+    if changes.deleted(sql, table, gap.details.kept_xid).await? == Deleted::Unexplained {
+        return Ok(true);
+    }
+    // Another program has dropped a pruned partition, so the recorded prunes could cover any of the remaining deletes.
+    Ok(changes.deletes() > 0 && vanished_deletes(sql, table).await? > 0)
 }
 
 async fn was_emptied(sql: &sql::Session, table: &Table, gap: &Gap) -> Result<bool, PostgresError> {

@@ -17,6 +17,7 @@ use walpost_postgres::internal::retention::Attachments;
 
 use super::Continuity;
 use crate::backends::factory;
+use crate::operations::patterns;
 use crate::operations::rows::{coverage, proof};
 
 /// The bypasses whose rows never reach the outbox.
@@ -57,6 +58,9 @@ impl Continuity<'_> {
             if needs_details(records, &catalog, outbox) {
                 let mut found = details(self.store(), records, outbox).await?;
                 found.entries_of_former_publications = self.entries_of_former_publications(records, outbox).await?;
+                if outbox.is_pattern && outbox.was_unlisted {
+                    found.never_had_rows = !self.has_written_unlisted_table(&outbox.table).await?;
+                }
                 catalog.outboxes[index].details = found;
                 has_changed = true;
             }
@@ -118,6 +122,19 @@ impl Continuity<'_> {
             outbox.was_unlisted = lacked.contains(&outbox.table);
         }
         Ok(())
+    }
+
+    /// Returns whether a pattern matches a table with rows that the last instance lacked. It may have listed them all.
+    async fn has_written_unlisted_table(self, pattern: &TableName) -> Result<bool, PostgresError> {
+        let mut tables = patterns::matching_tables(self.sql, self.settings).await?;
+        tables.retain(|table| self.settings.pattern_of(table).is_some_and(|own| own.table == *pattern));
+        let store = OutboxRecords { session: self.sql, slot: self.settings.slot() };
+        for table in store.lacked_by_last_instance(&Vec::from_iter(&tables)).await? {
+            if store.was_written(&table).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn read_backlog(self, records: &Records, outboxes: &[OutboxFacts]) -> Result<Option<Backlog>, PostgresError> {

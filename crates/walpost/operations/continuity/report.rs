@@ -97,18 +97,20 @@ pub(crate) fn finding(open: &OpenGap, circumstances: &Circumstances) -> Finding 
 pub(crate) fn adoptions(notices: &[Notice], has_reader: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     for notice in notices {
-        let Notice::Adopted { table, change } = notice else { continue };
-        let mut finding = describe(table, *change, change.certainty());
-        finding.severity = Severity::Warning;
-        if has_reader && *change != Change::Unlisted {
-            finding = finding.also(LET_THE_READER_PASS);
-        } else {
-            finding =
-                finding.also(replay("walpost reports this as a gap. Once the relay runs, to send the rows", table));
+        if let Notice::Adopted { table, change } = notice {
+            findings.push(adoption(table, *change, has_reader));
         }
-        findings.push(finding);
     }
     findings
+}
+
+/// Returns one of those warnings.
+pub(crate) fn adoption(table: &TableName, change: Change, has_reader: bool) -> Finding {
+    let finding = Finding { severity: Severity::Warning, ..describe(table, change, change.certainty()) };
+    if has_reader && change != Change::Unlisted {
+        return finding.also(LET_THE_READER_PASS);
+    }
+    finding.also(replay("walpost reports this as a gap. Once the relay runs, to send the rows", table))
 }
 
 fn remedy(open: &OpenGap, circumstances: &Circumstances) -> Hint {

@@ -34,7 +34,7 @@ const LATER: &str = "processing publishing sending inprogress inflight claimed l
 
 /// The other words in the name of a status column. `order_status` is part of the event instead.
 const STATUS_QUALIFIERS: &str = "outbox event message publish publishing publication delivery dispatch relay \
-                                 processing process send sending sync name id code";
+                                 processing process send sending sync kafka broker name id code";
 
 /// How a relay changes a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,11 +70,13 @@ impl<'a> Marker<'a> {
         let is_boolean = column.category == Category::Boolean;
         let is_named_pending = words.iter().any(|word| PENDING[..PENDING_NAMES].contains(&word.as_str()));
         let is_named_sent = words.iter().any(|word| means_sent(word) || is_listed(HANDLED, word));
+        // An ORM supplies the first value of a flag such as `processed smallint NOT NULL`.
+        let is_flag = is_boolean || (words.iter().filter(|word| *word != "is").count() == 1 && is_plain_value(column));
         let change = if is_named_pending && (is_boolean || column.is_nullable) {
             Change::Cleared
         } else if is_status_name(&words) {
             if is_boolean { change_of_boolean(column) } else { Change::Advanced }
-        } else if (is_named_sent || is_mark_name(&column.name)) && (is_boolean || starts_unset(column)) {
+        } else if (is_named_sent || is_mark_name(&column.name)) && (is_flag || starts_unset(column)) {
             Change::Set
         } else {
             return None;
@@ -98,7 +100,8 @@ impl<'a> Marker<'a> {
 
     /// Returns whether each new row has NULL. An application may write false to a boolean instead.
     pub(super) fn starts_as_null(&self) -> bool {
-        self.change == Change::Set && self.column.category != Category::Boolean && self.column.default.is_none()
+        let Column { category, is_nullable, default, .. } = self.column;
+        self.change == Change::Set && *category != Category::Boolean && *is_nullable && default.is_none()
     }
 
     /// Returns whether a new row can pass the test.
@@ -143,6 +146,10 @@ fn change_of_boolean(column: &Column) -> Change {
 /// Returns whether a column starts as NULL or as a constant. With `DEFAULT now()`, a time is the application's.
 fn starts_unset(column: &Column) -> bool {
     if column.default.is_none() { column.is_nullable } else { default_value(column).is_some() }
+}
+
+fn is_plain_value(column: &Column) -> bool {
+    column.category == Category::Other && column.default.is_none()
 }
 
 fn default_value(column: &Column) -> Option<String> {

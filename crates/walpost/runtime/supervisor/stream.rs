@@ -78,9 +78,7 @@ impl Supervisor {
         }
         let is_fenced = self.sink.is_fenced();
         self.finish_session(&session, start, &driven.end);
-        if session.confirmed() < start && driven.source_error.as_ref().is_some_and(is_refusal) {
-            events::not_retraced(self.settings.slot().as_str(), start);
-        }
+        self.report_unfinished_divergence_check(&session, start, &driven);
         self.last_session = Some(LastSession::of(&driven.end, &server, epoch));
         let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
         let has_changed = self.switch_protocol(&switch) || unlisted.has_changed();
@@ -110,6 +108,13 @@ impl Supervisor {
                 self.pause_for(conflict)
             }
             ending => ending,
+        }
+    }
+
+    /// Logs that the server refused to send the WAL before `start`, which the divergence check reads.
+    fn report_unfinished_divergence_check(&self, session: &Session, start: Lsn, driven: &Driven<PostgresError>) {
+        if session.confirmed() < start && driven.source_error.as_ref().is_some_and(is_refusal) {
+            events::not_retraced(self.settings.slot().as_str(), start);
         }
     }
 

@@ -1,7 +1,10 @@
-//! Says what it does to the relay's own slot when a publication begins to send partitions under their root's name.
+//! Says what a change of the publication does to the rows that wait in the relay's own slot.
 //!
-//! The rows that already wait in the slot keep the names of their partitions, and the relay skips those. A connector that
-//! still reads the slot gets the later rows under the root's name, and its table filter may drop them without a trace.
+//! When a publication begins to send partitions under their root's name, those rows keep the names of their partitions,
+//! and the relay skips them. A connector that still reads the slot gets the later rows under the root's name, and its
+//! table filter may drop them without a trace.
+//!
+//! Any other change skips no row. Before a handover, however, walpost has no records in which it could note that.
 
 use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::table::TableName;
@@ -24,12 +27,17 @@ pub(super) async fn check(
     change: PublicationChange,
     is_dry_run: bool,
 ) -> Result<(), CommandError> {
-    if change == PublicationChange::OnlyInserts || publications.iter().all(|publication| publication.via_root) {
-        return Ok(());
-    }
     let slot = settings.slot();
     let Some(state) = inspect::slot_state(sql, slot).await? else { return Ok(()) };
-    for table in partitioned_outboxes(sql, settings).await? {
+    let changes_names = change != PublicationChange::OnlyInserts && publications.iter().any(|found| !found.via_root);
+    let partitioned = if changes_names { partitioned_outboxes(sql, settings).await? } else { Vec::new() };
+    if partitioned.is_empty() && lacks_checkpoint(settings).await {
+        let what =
+            format!("walpost has not taken over the slot \"{slot}\" yet, and may report this change as a gap then");
+        let hint = "let the slot's reader run for a few minutes before the handover, or accept that gap";
+        output::warning(&Diagnostic::new(codes::OUTBOX_ROWS_MAYBE_SKIPPED, what).hint(hint));
+    }
+    for table in partitioned {
         // A dry run may use a role that cannot read the relay's records.
         if state.active_pid.is_some() && !is_dry_run && !switch::is_recorded(sql, settings).await? {
             let cause = format!(
@@ -50,6 +58,10 @@ pub(super) async fn check(
         }
     }
     Ok(())
+}
+
+async fn lacks_checkpoint(settings: &Settings) -> bool {
+    settings.checkpoint().is_beside_the_slot() && factory::readable_checkpoint(settings).await.is_none()
 }
 
 async fn partitioned_outboxes(sql: &sql::Session, settings: &Settings) -> Result<Vec<TableName>, CommandError> {
