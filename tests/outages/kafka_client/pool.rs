@@ -118,6 +118,9 @@ fn clients_of(relay: &Relay) -> usize {
 fn clean_stop_leaves_no_duplicate() {
     let kafka = lock_brokers();
     let rig = rig_on(&kafka, "pool_stop");
+    // On a slow machine, new brokers can take longer for their first records than the relay's probe waits.
+    write(&rig, "first", 1_000);
+    rig.catch_up();
     let ended = start_with_full_pool(&rig).stop(LIMIT).unwrap();
     ended.assert_success();
     for code in ["stop_incomplete", "kafka_close_failed", "kafka_client_not_added", "kafka_unreachable"] {
