@@ -10,20 +10,33 @@ use super::gap::EARLIEST;
 use super::planner::Planner;
 use super::{Backlog, Catalog, Change, Event, LateEntry, Moment, Notice, OutboxFacts, Records, Write};
 
-/// Returns the change by which the slot's backlog may lack rows of an outbox that has no stored entries.
+/// Returns the change by which the slot's backlog may lack rows of an outbox, as far as no record can show it.
 pub(super) fn change_in_backlog(records: &Records, catalog: &Catalog, outbox: &OutboxFacts) -> Option<Change> {
-    let backlog = catalog.backlog.as_ref()?;
-    if !outbox.is_streamed() || !records.entries_of(outbox).is_empty() {
-        return None;
-    }
-    if has_unexplained_late_entry(records, backlog, outbox) {
+    let backlog = catalog.backlog.as_ref().filter(|_| outbox.is_streamed())?;
+    let has_entries = !records.entries_of(outbox).is_empty();
+    if !has_entries && has_unexplained_late_entry(records, backlog, outbox) {
         return Some(Change::NewerThanBacklog);
     }
+    if has_entries && !awaits_first_period(records, catalog, outbox) {
+        return None;
+    }
+    change_of_table(outbox, backlog.xid)
+}
+
+/// Returns whether the relay will keep a period for the outbox, and has never begun one. A command can store an outbox's
+/// entries, but only a period reveals a later move or rewrite.
+pub(super) fn awaits_first_period(records: &Records, catalog: &Catalog, outbox: &OutboxFacts) -> bool {
+    let keeps_periods = records.periods.is_some() && catalog.has_checkpoint_store && !outbox.is_pattern;
+    keeps_periods && records.period(&outbox.table).is_none() && records.ranges_of(outbox.relation).next().is_none()
+}
+
+/// Returns the change of the table itself, in this transaction or a later one, that could hide a gap.
+pub(super) fn change_of_table(outbox: &OutboxFacts, xid: i64) -> Option<Change> {
     let is_in_any_schema = outbox.entries.iter().any(|entry| entry.members.is_empty());
-    if outbox.moved_xid >= Some(backlog.xid) && !is_in_any_schema {
+    if outbox.moved_xid >= Some(xid) && !is_in_any_schema {
         return Some(Change::Moved);
     }
-    outbox.leaves.iter().any(|leaf| leaf.may_have_been_unlogged_since(backlog.xid)).then_some(Change::Rewritten)
+    outbox.leaves.iter().any(|leaf| leaf.may_have_been_unlogged_since(xid)).then_some(Change::Rewritten)
 }
 
 fn has_unexplained_late_entry(records: &Records, backlog: &Backlog, outbox: &OutboxFacts) -> bool {
@@ -70,7 +83,10 @@ impl Planner<'_> {
     pub(super) fn judge_backlog(&mut self, outbox: &OutboxFacts) {
         let Some(backlog) = &self.catalog.backlog else { return };
         let Some(change) = change_in_backlog(self.records, self.catalog, outbox) else { return };
-        if outbox.details.never_had_rows || self.has_followed_without_entries(outbox) {
+        // Setup stores the entries earlier only for a slot that it has just created.
+        let is_new_slot = matches!(self.event, Event::SetUp { is_first_checkpoint: true, .. })
+            && !self.records.entries_of(outbox).is_empty();
+        if is_new_slot || outbox.details.never_had_rows || self.has_followed(outbox) {
             return;
         }
         self.plan.notices.push(Notice::Adopted { table: outbox.table.clone(), change });
@@ -86,11 +102,18 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns whether the relay is no stranger to the outbox, although it has no entries for it. Version 0.3.0 stored
-    /// none, and a migration that records an outbox has judged its rows.
-    fn has_followed_without_entries(&self, outbox: &OutboxFacts) -> bool {
+    /// Returns whether the relay is no stranger to the outbox, although it lacks its entries or its period.
+    fn has_followed(&self, outbox: &OutboxFacts) -> bool {
         let records = self.records;
-        records.has_published() && (records.entries.is_none() || records.outbox(&outbox.table).is_some())
+        if !records.has_published() {
+            return false;
+        }
+        if records.entries_of(outbox).is_empty() {
+            // Version 0.3.0 stored no entries, and a migration that records an outbox has judged its rows.
+            return records.entries.is_none() || records.outbox(&outbox.table).is_some();
+        }
+        // It has had no table for its periods, or a command has ended them.
+        records.periods.as_ref().is_none_or(Vec::is_empty)
     }
 
     /// Tells a starting relay that has published before about an entry that is newer than its backlog, unless the stored

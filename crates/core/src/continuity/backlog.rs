@@ -7,8 +7,9 @@
 
 use std::collections::BTreeMap;
 
+use super::adoption::{awaits_first_period, change_of_table};
 use super::gap::EARLIEST;
-use super::{Moment, OutboxFacts, PublicationEntry, Records};
+use super::{Catalog, Moment, OutboxFacts, PublicationEntry, Records};
 use crate::time::Timestamp;
 
 /// The start of a slot's backlog, and the transactions that wrote the catalog rows of the entries.
@@ -35,8 +36,10 @@ pub enum LateEntry {
 
 /// Returns whether the plan for an outbox depends on the [`Backlog`].
 #[must_use]
-pub fn needs_backlog(records: &Records, outbox: &OutboxFacts) -> bool {
-    outbox.is_streamed() && (outbox.was_unlisted || records.entries_of(outbox) != outbox.entries)
+pub fn needs_backlog(records: &Records, catalog: &Catalog, outbox: &OutboxFacts) -> bool {
+    let has_other_entries = records.entries_of(outbox) != outbox.entries;
+    let has_unwatched_change = awaits_first_period(records, catalog, outbox) && change_of_table(outbox, 0).is_some();
+    outbox.is_streamed() && (outbox.was_unlisted || has_other_entries || has_unwatched_change)
 }
 
 impl Backlog {

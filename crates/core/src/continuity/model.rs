@@ -329,12 +329,12 @@ impl World {
         };
         let mut catalog = Catalog {
             read_at: self.now(),
-            backlog: needs_backlog(&self.records, &outbox).then_some(backlog),
             outboxes: vec![outbox],
             publications: vec!["walpost".to_owned()],
             has_checkpoint_store: true,
             ..Catalog::default()
         };
+        catalog.backlog = needs_backlog(&self.records, &catalog, &catalog.outboxes[0]).then_some(backlog);
         let has_new_type = matches!(self.rewrite, Some((_, Step::NewColumnType)));
         if has_new_type && needs_details(&self.records, &catalog, &catalog.outboxes[0]) {
             catalog.outboxes[0].details.leaves_with_changed_column.insert(PARTITION);

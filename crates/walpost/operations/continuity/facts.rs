@@ -50,7 +50,7 @@ impl Continuity<'_> {
         if !matches!(event, Event::Check { .. }) {
             self.mark_unlisted(records, &mut catalog.outboxes).await?;
         }
-        catalog.backlog = self.read_backlog(records, &catalog.outboxes).await?;
+        catalog.backlog = self.read_backlog(records, &catalog).await?;
         catalog.other_leaves = names_of_tables(sql, &other_leaves(records, &catalog)).await?;
         let mut has_changed = false;
         for index in 0..catalog.outboxes.len() {
@@ -137,9 +137,9 @@ impl Continuity<'_> {
         Ok(false)
     }
 
-    async fn read_backlog(self, records: &Records, outboxes: &[OutboxFacts]) -> Result<Option<Backlog>, PostgresError> {
+    async fn read_backlog(self, records: &Records, catalog: &Catalog) -> Result<Option<Backlog>, PostgresError> {
         let mut entries = Vec::new();
-        for outbox in outboxes.iter().filter(|outbox| needs_backlog(records, outbox)) {
+        for outbox in catalog.outboxes.iter().filter(|outbox| needs_backlog(records, catalog, outbox)) {
             entries.extend(&outbox.entries);
         }
         if entries.is_empty() {
