@@ -203,6 +203,7 @@ pub fn record_sql(relay: &str, slot: &SlotName, outboxes: &[Outbox]) -> String {
     added jsonb := '{{}}';
     outbox record;
     membership oid;
+    other_outboxes oid[];
     privilege record;
     has_rows boolean;",
         quote_literal(&format!("slot {slot}"))
@@ -215,16 +216,8 @@ FOR outbox IN SELECT * FROM (VALUES
     membership := (SELECT max(oid) FROM pg_publication_rel WHERE has_slot AND prrelid = outbox.relation AND age(xmin) <= 0);
     IF membership IS NOT NULL THEN
         EXECUTE format('SELECT EXISTS (TABLE %s)', outbox.relation) INTO has_rows;
-        -- A relay's role gets what it has on the publication's other outboxes.
-        FOR privilege IN
-            SELECT DISTINCT privilege_type, grantee::regrole
-            FROM pg_publication_rel JOIN pg_class ON pg_class.oid = prrelid, aclexplode(relacl)
-            WHERE prpubid = (SELECT prpubid FROM pg_publication_rel WHERE oid = membership)
-              AND privilege_type IN ('SELECT', 'DELETE') AND grantee NOT IN (0, relowner)
-              AND has_table_privilege(grantee, 'walpost.publisher', 'INSERT')
-        LOOP
-            EXECUTE format('GRANT %s ON %s TO %s', privilege.privilege_type, outbox.relation, privilege.grantee);
-        END LOOP;
+        other_outboxes := ARRAY(SELECT prrelid FROM pg_publication_rel
+                                WHERE prpubid = (SELECT prpubid FROM pg_publication_rel WHERE oid = membership));
     ELSE
         -- The relay knows a renamed table by its OID.
         SELECT has_slot AND {PROFILE_LACKS_TABLE} AND {WAS_WRITTEN} INTO has_rows
@@ -232,7 +225,18 @@ FOR outbox IN SELECT * FROM (VALUES
              jsonb_to_record(outbox.fields) AS names (schema_name text, table_name text)
         WHERE source = own_source
           AND NOT jsonb_path_query_array(known, '$.publications.*.relation') @> to_jsonb(coalesce(outbox.relation::int8, 0));
+        other_outboxes := ARRAY(
+            SELECT id::oid FROM jsonb_array_elements_text(jsonb_path_query_array(known, '$.publications.*.relation')) AS id
+            WHERE has_slot AND pg_has_role((SELECT relowner FROM pg_class WHERE oid = outbox.relation), 'USAGE'));
     END IF;
+    -- A relay's role gets what it has on its other outboxes.
+    FOR privilege IN
+        SELECT DISTINCT privilege_type, grantee::regrole FROM pg_class, aclexplode(relacl)
+        WHERE pg_class.oid = ANY (other_outboxes) AND privilege_type IN ('SELECT', 'DELETE')
+          AND grantee NOT IN (0, relowner) AND has_table_privilege(grantee, 'walpost.publisher', 'INSERT')
+    LOOP
+        EXECUTE format('GRANT %s ON %s TO %s', privilege.privilege_type, outbox.relation, privilege.grantee);
+    END LOOP;
     added := added || jsonb_build_object(outbox.member, outbox.fields || jsonb_build_object(
         'membership', membership, 'lsn', pg_current_wal_flush_lsn(), 'recorded_at', now(),
         'empty_at', CASE WHEN membership IS NOT NULL AND NOT has_rows THEN now() END,

@@ -293,3 +293,17 @@ fn a_pattern_in_place_of_listed_tables_has_a_gap_only_if_it_matches_another_one_
         assert_eq!(alarm(&rig), expected, "{pattern}");
     }
 }
+
+#[test]
+fn an_outbox_that_a_publication_for_all_tables_already_has_gets_the_relays_grants() {
+    let mut rig = with_unlisted_table();
+    let role = rig.database.name().to_owned();
+    rig.sql(&format!("CREATE ROLE {role} LOGIN REPLICATION"));
+    call(&rig, &format!("init --with-prune --grant-to {role}")).assert_success();
+    let has = |privilege: &str| format!("has_table_privilege('{role}', 'billing', '{privilege}')");
+    let privileges = format!("SELECT concat({}, {}, {})", has("SELECT"), has("DELETE"), has("INSERT"));
+    assert_eq!(rig.value(&privileges), "fff");
+    rig.add_table("public.billing", "billing", &[]);
+    rig.init();
+    assert_eq!(rig.value(&privileges), "ttf");
+}
