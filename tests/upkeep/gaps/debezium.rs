@@ -54,6 +54,14 @@ fn the_commands_that_check_suggests_for_the_publication_leave_every_row_proven()
 }
 
 #[test]
+fn a_rewrite_right_after_narrowing_is_no_gap() {
+    let rig = inherited("FOR ALL TABLES");
+    call(&rig, "init --alter-publication only-outboxes").assert_success();
+    rig.sql("ALTER TABLE events ALTER payload TYPE json");
+    assert_clean(&rig, rig.start_streaming(), "events");
+}
+
+#[test]
 fn altering_the_publication_hides_no_earlier_gap() {
     let rig = inherited("FOR ALL TABLES");
     let script = call(&rig, "init --alter-publication only-outboxes --dry-run").output;

@@ -104,6 +104,12 @@ LOOP
     UPDATE walpost.coverage_range SET storage = coalesce(nullif(reltoastrelid, 0), relfilenode) FROM pg_class
     WHERE relay = stored.relay AND leaf = stored.relation AND pg_class.oid = leaf AND storage = 0
       AND stored.entry -> 'members' <> '[]' AND actual -> 'members' = '[]';
+    -- One that is listed by name from now on cannot, so a later rewrite hides nothing.
+    UPDATE walpost.coverage_range SET storage = 0 FROM pg_class
+    WHERE relay = stored.relay AND leaf = stored.relation AND pg_class.oid = leaf
+      AND storage = coalesce(nullif(reltoastrelid, 0), relfilenode)
+      AND period_xid IN (SELECT period.since_xid FROM walpost.coverage AS period WHERE period.relay = stored.relay)
+      AND EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = leaf);
 END LOOP",
         old_fingerprint = fingerprint("stored.entry"),
         new_fingerprint = fingerprint("actual"),
