@@ -1,6 +1,6 @@
 //! Reads the predicate of an index, as `pg_get_expr` prints it.
 //!
-//! The server could evaluate it, but would then run the functions in it with the privileges of whoever runs `init`.
+//! The server could evaluate it, but would then run the functions in it with the privileges of the role of `init`.
 
 use std::iter::Peekable;
 use std::str::Chars;
