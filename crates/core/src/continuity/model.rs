@@ -388,7 +388,12 @@ impl World {
             }
             Write::InterruptPeriod { setup, .. } => periods[0].setup = setup,
             Write::InsertRange(range) => ranges.push(Range { id: Some(xid), ..range }),
-            Write::ExtendRanges { ids, until_xid, .. } => {
+            Write::WatchStorage { ids, storage } => {
+                for range in ranges.iter_mut().filter(|range| ids.contains(&range.id.unwrap())) {
+                    range.storage = storage;
+                }
+            }
+            Write::ExtendRanges { ids, until_xid } => {
                 for range in ranges.iter_mut().filter(|range| ids.contains(&range.id.unwrap())) {
                     range.until_xid = until_xid;
                 }

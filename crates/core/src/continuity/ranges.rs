@@ -19,6 +19,7 @@ impl Planner<'_> {
         }
         let stored = self.records.ranges_in_scope(outbox);
         let mut listing = listing_of(outbox);
+        let mut extended = Vec::new();
         for leaf in &outbox.leaves {
             let all_open = stored.iter().filter(|range| range.is_open(leaf, period));
             let (placeholders, open): (Vec<&Range>, Vec<&Range>) = all_open.partition(|range| range.is_placeholder());
@@ -26,7 +27,10 @@ impl Planner<'_> {
                 if open.iter().all(|range| !range.is_complete) {
                     listing.incomplete.push(leaf.id);
                 }
-                self.extend(&open, leaf, period);
+                if self.horizon(period).is_some() && !self.is_dormant(leaf) {
+                    extended.extend(open.iter().filter_map(|range| range.id));
+                    self.watch_storage(&open, leaf);
+                }
                 continue;
             }
             let has_changed = changed.iter().any(|other| other.id == leaf.id);
@@ -48,6 +52,11 @@ impl Planner<'_> {
                 self.write(Write::InsertRange(Range { until_xid: self.horizon(period).unwrap_or(0), ..range }));
             }
         }
+        if !extended.is_empty()
+            && let Some(until_xid) = self.horizon(period)
+        {
+            self.write(Write::ExtendRanges { ids: extended, until_xid });
+        }
         if !listing.unlisted.is_empty() || !listing.incomplete.is_empty() {
             self.plan.listings.push(listing);
         }
@@ -60,11 +69,17 @@ impl Planner<'_> {
         }
     }
 
-    fn extend(&mut self, open: &[&Range], leaf: &Leaf, period: &Period) {
-        let is_dormant = matches!(self.event, Event::Check { dormant, .. } if dormant.contains(&leaf.id));
-        if !is_dormant && let Some(until_xid) = self.horizon(period) {
-            let ids = open.iter().filter_map(|range| range.id).collect();
-            self.write(Write::ExtendRanges { ids, until_xid, storage: leaf.watched_storage() });
+    fn is_dormant(&self, leaf: &Leaf) -> bool {
+        matches!(self.event, Event::Check { dormant, .. } if dormant.contains(&leaf.id))
+    }
+
+    /// Stores a leaf's storage only if it has changed. A command that alters the publication sets it too, and a check
+    /// that began earlier must not undo that.
+    fn watch_storage(&mut self, open: &[&Range], leaf: &Leaf) {
+        let storage = leaf.watched_storage();
+        let ids: Vec<i64> = open.iter().filter(|range| range.storage != storage).filter_map(|range| range.id).collect();
+        if !ids.is_empty() {
+            self.write(Write::WatchStorage { ids, storage });
         }
     }
 

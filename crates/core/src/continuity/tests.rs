@@ -257,3 +257,20 @@ fn a_gap_follows_its_renamed_table_and_no_other() {
         assert!(plan(&world.records, &catalog, INSPECTION).gaps.iter().any(|open| open.table == table()));
     }
 }
+
+#[test]
+fn a_check_stores_the_storage_of_a_leaf_only_if_it_has_changed() {
+    let world = World::new().after(&[Relay, Relay]);
+    let mut catalog = world.catalog();
+    let dormant = std::collections::BTreeSet::new();
+    let check = Event::Check { previous: catalog.read_at, horizon: Some(catalog.read_at.xid), dormant: &dormant };
+    let sets_storage = |write: &Write| matches!(write, Write::WatchStorage { .. });
+
+    let writes = plan(&world.records, &catalog, check).writes;
+    assert!(writes.iter().any(|write| matches!(write, Write::ExtendRanges { .. })), "{writes:?}");
+    assert!(!writes.iter().any(sets_storage), "{writes:?}");
+
+    catalog.outboxes[0].leaves[0].is_listed = true;
+    let writes = plan(&world.records, &catalog, check).writes;
+    assert!(writes.iter().any(|write| matches!(write, Write::WatchStorage { storage: 0, .. })), "{writes:?}");
+}

@@ -46,7 +46,9 @@ pub enum Write {
     /// Adds a range without a list.
     InsertRange(Range),
     /// Moves the end of these ranges forward.
-    ExtendRanges { ids: Vec<i64>, until_xid: i64, storage: u32 },
+    ExtendRanges { ids: Vec<i64>, until_xid: i64 },
+    /// Sets the storage whose change closes these ranges.
+    WatchStorage { ids: Vec<i64>, storage: u32 },
     /// Makes these ranges prove all older rows.
     BackfillRanges(Vec<i64>),
     /// Deletes these ranges.
@@ -57,7 +59,7 @@ impl Write {
     /// Returns whether it only records progress. It stays true whatever others write, and losing it only keeps rows.
     #[must_use]
     pub fn is_progress(&self) -> bool {
-        matches!(self, Self::ExtendRanges { .. } | Self::StoreDeletes(_))
+        matches!(self, Self::ExtendRanges { .. } | Self::WatchStorage { .. } | Self::StoreDeletes(_))
     }
 }
 

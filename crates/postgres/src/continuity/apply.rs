@@ -92,11 +92,13 @@ impl RecordStore<'_> {
                     range.began_at.to_rfc3339()
                 )
             }
-            Write::ExtendRanges { ids, until_xid, storage } => format!(
-                "UPDATE walpost.coverage_range SET until_xid = greatest(until_xid, {until_xid}), storage = {storage}
-                 WHERE {}",
+            Write::ExtendRanges { ids, until_xid } => format!(
+                "UPDATE walpost.coverage_range SET until_xid = greatest(until_xid, {until_xid}) WHERE {}",
                 has_id(ids)
             ),
+            Write::WatchStorage { ids, storage } => {
+                format!("UPDATE walpost.coverage_range SET storage = {storage} WHERE {}", has_id(ids))
+            }
             Write::BackfillRanges(ids) => format!(
                 "UPDATE walpost.coverage_range SET from_xid = 0, unproven_ids = '{{}}', is_complete = true WHERE {}",
                 has_id(ids)
