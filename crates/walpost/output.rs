@@ -17,6 +17,7 @@ pub(crate) use walpost_core::internal::counted;
 use walpost_core::internal::{Diagnostic, Finding, Hint, codes};
 
 use crate::exit::Exit;
+use crate::progress;
 
 /// The first error from writing to standard output.
 static WRITE_ERROR: Mutex<Option<io::Error>> = Mutex::new(None);
@@ -40,7 +41,13 @@ pub(crate) fn report(line: impl Into<Hint>) {
 
 /// Prints a line to standard error. A failure to write it cannot be reported anywhere.
 pub(crate) fn error_line(line: impl Into<Hint>) {
-    let _ = writeln!(io::stderr().lock(), "{}", terminal::laid_out(&line.into(), &Term::stderr()));
+    write_error(&line.into());
+}
+
+fn write_error(text: &Hint) {
+    progress::suspend(|| {
+        let _ = writeln!(io::stderr().lock(), "{}", terminal::laid_out(text, &Term::stderr()));
+    });
 }
 
 /// Prints a problem as part of a report.
@@ -55,7 +62,7 @@ pub(crate) fn report_finding(label: &str, finding: &Finding) {
 
 /// Prints a problem to standard error.
 pub(crate) fn error_problem(problem: &Problem) {
-    let _ = writeln!(io::stderr().lock(), "{}", terminal::laid_out(&problem.text, &Term::stderr()));
+    write_error(&problem.text);
 }
 
 /// Prints a warning to standard error.

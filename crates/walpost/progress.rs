@@ -1,17 +1,26 @@
 //! Progress bars for long commands. They appear only if standard error is a terminal.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle, WeakProgressBar};
 
 thread_local! {
     static IS_HIDDEN: Cell<bool> = const { Cell::new(false) };
+    static LATEST: RefCell<Option<WeakProgressBar>> = const { RefCell::new(None) };
 }
 
 /// Keeps work in the background from drawing over the relay's log.
 pub(crate) fn hide_on_this_thread() {
     IS_HIDDEN.set(true);
+}
+
+/// Runs `print` with the latest bar taken off the terminal, so that a message does not end up on the bar's line.
+pub(crate) fn suspend(print: impl FnOnce()) {
+    match LATEST.with_borrow(|latest| latest.as_ref().and_then(WeakProgressBar::upgrade)) {
+        Some(bar) => bar.suspend(print),
+        None => print(),
+    }
 }
 
 /// Starts a bar, or a counter if the total is unknown. It disappears when it is dropped.
@@ -35,6 +44,7 @@ fn show(bar: ProgressBar, action: &'static str, template: &str) -> ProgressBar {
     let bar = bar.with_style(style).with_message(action).with_finish(ProgressFinish::AndClear);
     if !bar.is_hidden() {
         bar.enable_steady_tick(Duration::from_millis(200));
+        LATEST.set(Some(bar.downgrade()));
     }
     bar
 }

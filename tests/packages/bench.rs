@@ -82,3 +82,16 @@ fn small_run_reports_every_metric_of_every_workload() {
         assert!(page.contains(&chart) && read(&chart).contains("walpost, Kafka"), "{chart}");
     }
 }
+
+#[test]
+#[ignore = "slow: builds every shape of the growth workload"]
+fn small_run_reports_the_growth_of_every_shape() {
+    let out = Scratch::new("bench").unwrap();
+    let arguments = ["--scale=0.001", "--only=growth", "--walpost", &WALPOST, "--out", out.path().to_str().unwrap()];
+    walpost_bench::run(&Options::from_arguments(arguments).unwrap()).unwrap();
+    let page = fs::read_to_string(out.path().join("benchmarks.md")).unwrap();
+    for heading in ["12 → 120 adopted partitions", "12 → 120 tenants of a pattern", "12 → 120 deferred rows"] {
+        assert!(page.contains(&format!("| {heading} | statements | buffers | MB of a backend |")), "{page}");
+    }
+    assert_eq!(page.matches("| `dlq drop --all` | ").count(), 2, "{page}");
+}

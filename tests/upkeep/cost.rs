@@ -1,5 +1,10 @@
 //! What walpost costs the database, in logins, statements, plans, buffers and WAL.
 
+mod cancellation;
+mod equivalence;
+mod growth;
+mod many_outboxes;
+mod many_partitions;
 mod plans;
 
 use std::thread::sleep;

@@ -16,6 +16,7 @@ mod deferral;
 mod destinations;
 mod drain;
 mod fill;
+mod growth;
 mod instructions;
 mod machine;
 mod meter;
@@ -36,7 +37,7 @@ use std::path::Path;
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use contestant::Contestant;
 use network::Network;
 pub use options::Options;
@@ -86,14 +87,30 @@ struct Run<'a> {
 impl Run<'_> {
     /// Measures a plan, and writes the results so far.
     fn measure(&mut self, testbed: &Testbed, plan: &Plan) -> Result<()> {
-        match run_workload(testbed, plan) {
-            Ok(contest) => self.report.add(contest, testbed, self.since.elapsed()),
-            Err(error) => {
-                println!("    FAILED: {error:#}");
-                self.failures.push(plan.workload.to_string());
-            }
+        let network = plan.network.map(|network| format!(": {network}"));
+        println!("==> {}{}", plan.task, network.unwrap_or_default());
+        if let Err(error) = self.add_results(testbed, plan) {
+            println!("    FAILED: {error:#}");
+            self.failures.push(plan.workload.to_string());
         }
         self.report.write(&self.options.out())
+    }
+
+    fn add_results(&mut self, testbed: &Testbed, plan: &Plan) -> Result<()> {
+        match plan.task {
+            Task::Growth(case) if case.needs_postgres_15() && !testbed.has_row_filters()? => {
+                println!("    skipped, because it requires PostgreSQL 15 or later");
+            }
+            Task::Growth(case) => {
+                let comparisons = case.measure(testbed)?;
+                self.report.add_growth(case, comparisons, self.since.elapsed());
+            }
+            _ => {
+                let contest = run_workload(testbed, plan)?;
+                self.report.add(contest, testbed, self.since.elapsed());
+            }
+        }
+        Ok(())
     }
 }
 
@@ -141,7 +158,10 @@ fn measure_on_one_broker(run: &mut Run<'_>, testbed: &Testbed, plans: &[Plan]) -
     let is_only_polling = plans.iter().all(|plan| plan.workload.is_polling());
     let warm_up = if is_only_polling { warm_up_for_polling } else { warm_up };
     if plans.iter().any(|plan| {
-        !matches!(plan.workload, Workload::Destinations | Workload::Database | Workload::Fill | Workload::Soak)
+        !matches!(
+            plan.workload,
+            Workload::Destinations | Workload::Database | Workload::Growth | Workload::Fill | Workload::Soak
+        )
     }) {
         warm_up(testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
     }
@@ -225,7 +245,6 @@ fn warm_up_for_network(testbed: &Testbed, plan: &Plan, scale: f64) -> Result<()>
 /// Prepares a workload and runs all its turns.
 fn run_workload(testbed: &Testbed, plan: &Plan) -> Result<Contest> {
     let network = plan.network;
-    println!("==> {}{}", plan.task, network.map(|network| format!(": {network}")).unwrap_or_default());
     let rounds = |turn: &dyn Fn(Contestant, usize) -> Result<Measurements>| take_turns(plan, turn);
     let drains = |backlog: Backlog| rounds(&|contestant, _| drain::whole(testbed, &backlog, contestant, network));
     let turns = match plan.task {
@@ -255,6 +274,7 @@ fn run_workload(testbed: &Testbed, plan: &Plan) -> Result<Contest> {
         }
         Task::Deferral(sizes) => rounds(&|_, _| deferral::turn(testbed, sizes))?,
         Task::Database(case) => rounds(&|contestant, _| case.turn(testbed, contestant))?,
+        Task::Growth(_) => bail!("the growth workload has no turns"),
         Task::Fill(case) => {
             let prepared = fill::Prepared::new(testbed, case)?;
             rounds(&|contestant, _| prepared.turn(testbed, contestant))?

@@ -103,6 +103,7 @@ impl Options {
                 return destinations::plans(&or(&self.round_trips, &destinations::ROUND_TRIPS), self.scale);
             }
             Workload::Database => return crate::database::plans(self.scale),
+            Workload::Growth => return crate::growth::plans(self.scale),
             Workload::Soak => return crate::database::soak_plans(self.scale),
             Workload::Fill => return crate::fill::plans(self.scale),
             Workload::Cluster => {

@@ -9,6 +9,7 @@ mod database;
 mod deferral;
 mod destinations;
 mod further;
+mod growth;
 mod metric;
 mod network;
 mod page;
@@ -30,6 +31,7 @@ use database::Database;
 use deferral::Deferral;
 use destinations::Destinations;
 use further::Further;
+use growth::Growth;
 pub(crate) use metric::{Measurements, Metric, milliseconds};
 use polling::Polling;
 use serde::{Deserialize, Serialize};
@@ -37,6 +39,7 @@ use spread::Spread;
 pub(crate) use spread::number;
 
 use crate::contestant::Contestant;
+use crate::growth::{Case, Comparison};
 use crate::network::Network;
 use crate::testbed::Testbed;
 use crate::workload::{Task, Workload};
@@ -75,6 +78,8 @@ pub(crate) struct Report {
     database: Option<Database>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     fill: Option<Database>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    growth: Option<Growth>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     soak: Option<Database>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -154,6 +159,15 @@ impl Report {
         }
     }
 
+    /// Adds the results of one shape.
+    pub(crate) fn add_growth(&mut self, case: Case, comparisons: Vec<Comparison>, so_far: Duration) {
+        self.minutes = so_far.as_secs().div_ceil(60);
+        let empty = Growth { command: self.command.clone(), minutes: 0, facts: self.facts.clone(), cases: Vec::new() };
+        let growth = self.growth.get_or_insert(empty);
+        growth.minutes = self.minutes;
+        growth.cases.push((case, comparisons));
+    }
+
     /// Writes the report to `docs`. For each group of results that it lacks, the published ones stay.
     pub(crate) fn publish(self, docs: &Path) -> Result<()> {
         let figures = docs.join(DIRECTORY).join(FIGURES);
@@ -174,6 +188,7 @@ impl Report {
             cluster: self.cluster.take().or(published.cluster.take()),
             further: self.further.take().or(published.further.take()),
             soak: self.soak.take().or(published.soak.take()),
+            growth: self.growth.take().or(published.growth.take()),
             fill: self.fill.take().or(published.fill.take()),
             destinations,
             ..if self.contests.is_empty() { published } else { self }

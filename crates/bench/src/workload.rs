@@ -11,6 +11,7 @@ use crate::database;
 use crate::deferral;
 use crate::destinations::{Case, Sink};
 use crate::fill;
+use crate::growth;
 use crate::network::Network;
 use crate::options::value_name;
 use crate::report::number;
@@ -47,6 +48,7 @@ pub(crate) enum Workload {
     Contracts,
     Deferral,
     Database,
+    Growth,
     Fill,
     Soak,
     Destinations,
@@ -100,6 +102,8 @@ pub(crate) enum Task {
     /// Recover a small gap in a large table.
     Fill(fill::Case),
     Database(database::Case),
+    /// Work beside many partitions, tables, tenants or dead letters. It has no contest.
+    Growth(growth::Case),
     /// Publish to a destination other than Kafka.
     Destination(Case),
 }
@@ -207,6 +211,7 @@ impl Workload {
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
             Self::Contracts => Task::Contracts(Shape::fifties(300_000).scaled(scale)),
             Self::Database | Self::Soak => Task::Database(database::Case::ONE_EVENT),
+            Self::Growth => Task::Growth(growth::Case::SMALLEST),
             Self::Fill => Task::Fill(fill::Case::at(scale)),
             Self::Deferral => Task::Deferral(deferral::Sizes::at(scale)),
             Self::Destinations => Task::Destination(Case::Drain { sink: Sink::Webhook, rows, round_trip_ms: 0 }),
@@ -236,7 +241,7 @@ impl Workload {
             Self::Latency | Self::BusyLatency | Self::NetworkLatency => {
                 vec![Producer, Kafka, ExactlyOnce, DebeziumTuned, Debezium]
             }
-            Self::OtherWalLive => vec![Kafka],
+            Self::OtherWalLive | Self::Growth => vec![Kafka],
             Self::Network => vec![Kafka, ExactlyOnce, DebeziumTuned, Debezium],
             Self::Cluster => vec![Kafka, Contestant::Baseline, DebeziumTuned],
             Self::Instructions => vec![Null, Kafka],
@@ -325,6 +330,7 @@ impl fmt::Display for Task {
             Self::Instructions(events) => write!(f, "Instructions per event, over {} events", number(*events, 0)),
             Self::Poll(rows) => rows.fmt(f),
             Self::Database(case) => case.fmt(f),
+            Self::Growth(case) => case.fmt(f),
             Self::Fill(case) => case.fmt(f),
             Self::Deferral(sizes) => sizes.fmt(f),
             Self::Destination(case) => case.fmt(f),

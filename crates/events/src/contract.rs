@@ -1,5 +1,6 @@
 //! The JSON Schemas of a contract directory, and the validation of payloads against them.
 
+mod budget;
 mod check;
 mod compatibility;
 mod paths;

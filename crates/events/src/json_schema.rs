@@ -1,5 +1,8 @@
 //! Compiles JSON Schemas whose references stay within a fixed set of documents, and describes violations.
 
+mod expansion;
+mod node;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
@@ -7,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use jsonschema::error::{TypeKind, ValidationErrorKind as Rule};
 use jsonschema::{Registry, Retrieve, Uri, ValidationError, Validator};
+pub(crate) use node::Node;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
@@ -98,6 +102,10 @@ impl JsonSchema {
     }
 
     pub(crate) fn compile(schema: &Value, documents: &Documents) -> Result<Self, String> {
+        // The validator explains a reference that cannot be resolved.
+        if let Ok((registry, base)) = index(schema, documents) {
+            expansion::check(Node::root(schema, &registry, &base))?;
+        }
         let validator = validator(schema, documents).map_err(|error| match error.kind() {
             Rule::Referencing(referencing::Error::Unretrievable { uri, .. }) => {
                 let target = uri.replace(BASE, "").replace("walpost:///", "../");
@@ -133,13 +141,22 @@ impl JsonSchema {
 
     /// Returns an index of the schema and of everything that it refers to, and the schema's URI in it.
     pub(crate) fn index(&self) -> Result<(Registry<'_>, Uri<String>), referencing::Error> {
-        let registry = Registry::new().retriever(Retriever::new(&self.schema, &self.documents));
-        Ok((registry.add(BASE, &self.schema)?.prepare()?, referencing::uri::from_str(BASE)?))
+        index(&self.schema, &self.documents)
+    }
+
+    /// Returns whether both schemas, and all documents that they may refer to, are equal.
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
+        self.schema == other.schema && self.documents == other.documents
     }
 
     pub(crate) fn document(&self) -> &Value {
         &self.schema
     }
+}
+
+fn index<'a>(schema: &'a Value, documents: &Documents) -> Result<(Registry<'a>, Uri<String>), referencing::Error> {
+    let registry = Registry::new().retriever(Retriever::new(schema, documents));
+    Ok((registry.add(BASE, schema)?.prepare()?, referencing::uri::from_str(BASE)?))
 }
 
 fn as_draft_7(schema: &Value) -> Value {

@@ -195,6 +195,23 @@ pub async fn pruned_before(session: &Session, table: &str) -> Result<Option<Time
     Ok(time.map(|time| time.0))
 }
 
+/// Like [`pruned_before`], for several tables. It leaves out those without a prune.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn pruned_tables(session: &Session, tables: &[String]) -> Result<Vec<(String, Timestamp)>, Error> {
+    // The equality lets the server use a hash join. It is not enough, because a name can contain the separator.
+    let query = "SELECT name, max(pruned_before) AS pruned_before FROM unnest($1::text[]) AS name
+                 JOIN walpost.history ON split_part(subject, ', ', 1) = split_part(name, ', ', 1)
+                 WHERE starts_with(subject, name || ', ') AND events IS DISTINCT FROM 0 AND pruned_before IS NOT NULL
+                 GROUP BY name ORDER BY name";
+    let mut pruned = Vec::new();
+    for row in session.query(query, &[&tables]).await? {
+        pruned.push((field(&row, "name")?, field::<ServerTime>(&row, "pruned_before")?.0));
+    }
+    Ok(pruned)
+}
+
 fn entry(row: &Row) -> Result<Entry, Error> {
     let text = |time: ServerTime| time.0.to_rfc3339();
     Ok(Entry {

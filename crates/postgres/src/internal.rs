@@ -91,6 +91,7 @@ pub mod stored {
     pub use crate::poll::arrivals::Arrivals;
     pub use crate::row_state::StateSql;
     pub use crate::snapshot::row_reader::*;
+    pub use crate::snapshot::search::{ColumnSearch, ValueSearch};
     pub use crate::snapshot::stored::*;
     pub use crate::snapshot::writers::Writers;
     pub use crate::wal::temporary::follower::Follower;
@@ -114,7 +115,7 @@ pub mod scan {
 /// The checks that the released preflight lacks.
 pub mod checks {
     pub use crate::admin::functions::denied_functions;
-    pub use crate::admin::table_costs::{is_slow_to_scan, table_costs};
+    pub use crate::admin::table_costs::{slow_to_scan, table_costs};
     pub use crate::admin::writers::roles_with_asynchronous_commits;
     pub use crate::wal::slot::two_phase_finding;
     pub use crate::wal::temporary::unreadable::precedes_publication;
@@ -159,7 +160,7 @@ pub mod setup {
 pub mod retention {
     pub use crate::retention::attachments::{Attachment, Attachments};
     pub use crate::retention::dormant::Dormancy;
-    pub use crate::retention::leaves::{leaves, matching_files};
+    pub use crate::retention::leaves::{leaves, leaves_of_each, matching_files};
     pub use crate::retention::other_relays::{
         OtherRelay, backfilling_relays, has_live_pollers, is_in_a_publication, open_event_ids, other_relays,
     };
@@ -168,7 +169,9 @@ pub mod retention {
     };
     pub use crate::retention::proof::{Confirmed, Proof};
     pub use crate::retention::prune::batch::{Batch, Deletion};
+    pub use crate::retention::prune::expired::Expired;
     pub use crate::retention::prune::{pruner, try_lock, unlock, unmatched_dead_letters};
+    pub use crate::retention::range::Ranges;
     pub use crate::retention::side_effects::{SideEffects, cascading_key};
 }
 

@@ -42,6 +42,11 @@ pub(crate) fn is_column(path: &str) -> bool {
     !path.contains(SEPARATOR)
 }
 
+/// Returns the column in which a [`column_path`] starts.
+pub(crate) fn column_of(path: &str) -> &str {
+    path.split(SEPARATOR).next().unwrap_or(path)
+}
+
 /// Returns the expression for a [`column_path`]. `qualifier` is empty, or a table's alias and a dot.
 pub(crate) fn expression(qualifier: &str, path: &str) -> String {
     let mut parts = path.split(SEPARATOR);

@@ -7,13 +7,15 @@ use walpost_core::internal::rows::Reason;
 pub struct StateSql {
     cases: Vec<(String, Reason)>,
     otherwise: Reason,
+    /// The groups of leaves that need a statement each, to limit the server's memory.
+    pub(crate) parts: Vec<Vec<u32>>,
 }
 
 impl StateSql {
     /// Gives all rows one reason.
     #[must_use]
     pub fn all(reason: Reason) -> Self {
-        Self { cases: Vec::new(), otherwise: reason }
+        Self { cases: Vec::new(), otherwise: reason, parts: Vec::new() }
     }
 
     /// Gives the rows that meet a condition another reason, whichever they had.

@@ -31,6 +31,7 @@ mod reader;
 pub(crate) mod row_reader;
 mod rows;
 mod scan;
+pub(crate) mod search;
 pub(crate) mod stored;
 pub(crate) mod writers;
 

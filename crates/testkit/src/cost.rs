@@ -1,12 +1,17 @@
 //! Counts what walpost costs PostgreSQL, on an [ordinary set-up](crate::ordinary) with a server of its own.
 
+mod backend_memory;
+mod growth;
 mod jobs;
+mod shapes;
 
 use std::ops::Sub;
 use std::path::Path;
 use std::time::Duration;
 
+pub use growth::{Cost, Grown, Work};
 pub use jobs::{Job, JobCosts};
+pub use shapes::Shape;
 
 use crate::failure::Error;
 use crate::ordinary::{Mode, Ordinary, Role};
@@ -18,9 +23,10 @@ const LIMIT: Duration = Duration::from_secs(300);
 pub const PAYLOAD: &str =
     "jsonb_build_object('at', extract(epoch FROM clock_timestamp()) * 1000, 'note', repeat('pearl ', 28))";
 
-const SETTINGS: [(&str, &str); 6] = [
+const SETTINGS: [(&str, &str); 7] = [
     ("shared_preload_libraries", "pg_stat_statements"),
     ("pg_stat_statements.track_planning", "on"),
+    ("pg_stat_statements.max", "50000"),
     ("log_connections", "on"),
     ("autovacuum", "off"),
     ("max_parallel_workers_per_gather", "0"),

@@ -31,7 +31,7 @@ use crate::hint::command;
 use crate::operations::added_outboxes;
 use crate::operations::history::{Audit, operator_name};
 use crate::operations::polled::Polled;
-use crate::output;
+use crate::{output, progress};
 
 /// The maximum number of keys that a preview lists.
 const PREVIEW_KEYS: usize = 20;
@@ -357,7 +357,9 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
     let Marking { filter, with_those_behind, mark, is_meant, .. } = marking;
     // Without parking, later events overtake a dead letter, so nothing waits behind it.
     let selection = Selection { filter, with_those_behind: with_those_behind && keeps_order };
+    let spinner = progress::wait("selecting the dead letters");
     let affected = admin.preview(&selection).await?;
+    drop(spinner);
     let count: i64 = affected.iter().map(|affected| affected.letters).sum();
     if count == 0 && has_dropped_unreadable {
         return Ok(Exit::Success);
@@ -383,7 +385,9 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
     let first = admin.list(&audit::first_of(&selection.filter), -1).await?;
     let ids: Vec<i64> = first.iter().map(|listed| listed.id).collect();
     let entry = audit::begin(audit, mark, &selection.filter, &ids).await;
+    let spinner = progress::wait("marking the dead letters");
     let count = admin.mark(&selection, mark, &operator_name(&Process)).await?;
+    drop(spinner);
     entry.finish(count.unsigned_abs()).await;
     if count == 0 {
         let line = Hint::new("[dlq_unchanged] nothing changed, because the dead letters are already in that state");

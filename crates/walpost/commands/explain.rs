@@ -2,11 +2,13 @@
 
 mod answer;
 mod queue;
+mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use answer::Answer;
 use queue::{Entry, Queue};
+use search::{Search, note_scans};
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::internal::rows::{Reason, State};
 use walpost_core::internal::{Diagnostic, Hint, codes};
@@ -16,7 +18,6 @@ use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::checks::is_slow_to_scan;
 use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::internal::retention::Confirmed;
 use walpost_postgres::internal::stored::{RowQuery, RowReader, StoredRow};
@@ -34,13 +35,16 @@ use crate::operations::rows::{discarded, order};
 use crate::operations::{
     backfill, destination, history, long_reads, orphaned_dlq, patterns, preview, selection, slot_copy,
 };
-use crate::output;
+use crate::{output, progress};
 
 const DELETE_DOES_NOT_WITHDRAW: &str =
     "a deleted row is still published from the WAL, unless you withdraw it (see docs/changes.md)";
 
 const WHAT_A_BACKFILL_PROVES: &str =
     "the backfill may send it, but older rows count as published only after a complete backfill without `where`";
+
+/// The most tables whose last prune is reported separately.
+const MAX_LISTED_PRUNES: usize = 3;
 
 /// The options of `walpost explain`.
 #[derive(Debug)]
@@ -86,8 +90,12 @@ pub(crate) async fn explain(settings: Settings, options: Explain) -> Outcome {
     long_reads::command(&settings, work).await
 }
 
-/// Opens each outbox that the role can read.
-async fn open_tables<'a>(sql: &sql::Session, settings: &'a Settings) -> Result<Vec<Table<'a>>, SetupError> {
+/// Opens each outbox that the role can read. Fails if it can read none of the `configured` ones.
+async fn open_tables<'a>(
+    sql: &sql::Session,
+    settings: &'a Settings,
+    configured: usize,
+) -> Result<Vec<Table<'a>>, SetupError> {
     let (publications, marked) = tokio::join!(selection::prepare(sql, settings), mark(sql));
     let publications = publications?;
     marked?;
@@ -100,8 +108,9 @@ async fn open_tables<'a>(sql: &sql::Session, settings: &'a Settings) -> Result<V
             Err(error) => return Err(error),
         }
     }
+    let can_read_none = refusals.len() == configured;
     for error in refusals {
-        if tables.is_empty() {
+        if can_read_none {
             return Err(error.into());
         }
         output::error_line(Hint::new("warning: ").append(error.to_line()));
@@ -110,7 +119,7 @@ async fn open_tables<'a>(sql: &sql::Session, settings: &'a Settings) -> Result<V
 }
 
 /// Reads how far the relay has come. Returns `None` in poll mode, where each row shows that itself.
-async fn progress(sql: &sql::Session, settings: &Settings) -> Result<Option<Confirmed>, SetupError> {
+async fn read_progress(sql: &sql::Session, settings: &Settings) -> Result<Option<Confirmed>, SetupError> {
     if settings.is_polling() {
         return Ok(None);
     }
@@ -136,9 +145,11 @@ async fn check_dlq(sql: &sql::Session, settings: &Settings) -> Result<(), Comman
 async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
     let sql = &settings.connect(sql::BULK_TIMEOUT).await?;
     sql.keep_facts();
+    let search = Search::run(sql, settings, options).await?;
+    let narrowed = settings.reading_only(|table| search.as_ref().is_none_or(|found| found.candidates.contains(table)));
     let mut reader = RowReader::new(settings.connection(), sql.endpoint());
     let prepare = async {
-        let tables = open_tables(sql, settings).await?;
+        let tables = open_tables(sql, &narrowed, settings.outboxes().len()).await?;
         check_setup(sql, settings).await?;
         // Behind a pooler, its transaction may take the only server connection.
         if !settings.is_polling() {
@@ -146,32 +157,39 @@ async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
         }
         Ok::<_, SetupError>(tables)
     };
-    let (tables, progress) = tokio::join!(Box::pin(prepare), Box::pin(progress(sql, settings)));
+    let (tables, progress) = tokio::join!(Box::pin(prepare), Box::pin(read_progress(sql, settings)));
     let tables = tables?;
     if settings.reads(Input::Messages) {
         complain!("note: logical messages leave no rows, so only their dead letters are found");
     }
     let explainer = Explainer { sql, settings, tables: &tables };
-    let mut states = States::new(sql, settings, explainer.evidence(progress).await?).await?;
-    let ids: Vec<String> = options.ids.iter().map(|id| explainer.as_stored(id)).collect();
+    let mut states = States::new(sql, &narrowed, explainer.evidence(progress).await?).await?;
+    let has_only_uuids = search.as_ref().map_or_else(|| explainer.has_only_uuids(), |found| found.has_only_uuids);
+    let ids: Vec<String> = options.ids.iter().map(|id| as_stored(settings, id, has_only_uuids)).collect();
     let ids = ids.iter().map(|id| Sought::Id(id));
     let mut found = Vec::new();
     for sought in ids.chain(options.keys.iter().map(|key| Sought::Key(key))) {
-        let rows = explainer.rows(&mut reader, &states, sought, found.is_empty()).await?;
+        let notes_scans = found.is_empty() && search.is_none();
+        let rows = explainer.rows(&mut reader, &states, sought, notes_scans).await?;
         found.push((sought, rows));
     }
     let ((), dlq) = tokio::join!(reader.close(), states.read_dead_letters());
-    let queue = Queue::open(sql, settings, dlq?).await?;
+    let mut queue = Queue::open(sql, settings, dlq?).await?;
     let mut of_tables = Vec::new();
     for table in &tables {
         of_tables.push(states.of_table(&table.readable.table).await?);
     }
     for (sought, rows) in found {
-        for answer in explainer.answers(&queue, &of_tables, sought, &rows).await? {
+        for answer in explainer.answers(&mut queue, &of_tables, sought, &rows).await? {
             answer.print(options.is_json);
         }
     }
     Ok(())
+}
+
+/// Returns an ID as the server prints it, which is how a dead letter or a record of a drop has it.
+fn as_stored(settings: &Settings, id: &str, has_only_uuids: bool) -> String {
+    if has_only_uuids && !settings.reads(Input::Messages) { id.to_lowercase() } else { id.to_owned() }
 }
 
 fn event_type(outbox: &Outbox, query: &RowQuery, row: &StoredRow) -> Option<String> {
@@ -193,15 +211,8 @@ impl<'a> Explainer<'a> {
         Ok(Evidence::Progress(slot_copy::last_stored(sql, settings).await?))
     }
 
-    /// Returns an ID as the server prints it, which is how a dead letter or a record of a drop has it.
-    fn as_stored(&self, id: &str) -> String {
-        let is_uuid =
-            |table: &Table<'_>| table.readable.shape.kind_of(&tables::id_path(table.outbox)) == Some(Kind::Uuid);
-        if self.tables.iter().all(is_uuid) && !self.settings.reads(Input::Messages) {
-            id.to_lowercase()
-        } else {
-            id.to_owned()
-        }
+    fn has_only_uuids(&self) -> bool {
+        self.tables.iter().all(|table| table.readable.shape.kind_of(&tables::id_path(table.outbox)) == Some(Kind::Uuid))
     }
 
     /// Reads the matching rows of all tables, including those that their filters exclude.
@@ -210,10 +221,9 @@ impl<'a> Explainer<'a> {
         reader: &mut RowReader,
         states: &States<'_>,
         sought: Sought<'_>,
-        reports_scan: bool,
+        notes_scans: bool,
     ) -> Result<Vec<Row<'a>>, SetupError> {
         let mut queries = Vec::new();
-        let mut scanned: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for table @ Table { outbox, readable } in self.tables {
             let (path, value) = match (sought, tables::key_path(outbox, &readable.shape)) {
                 (Sought::Id(id), _) => (tables::id_path(outbox), id),
@@ -225,18 +235,12 @@ impl<'a> Explainer<'a> {
             let (state, is_indexed) =
                 tokio::join!(states.in_table(outbox, readable), query.restrict_to_value(self.sql, &path, value));
             query.state = state?.filtered(filter.as_deref());
-            let is_indexed = is_indexed?;
-            if reports_scan && !is_indexed && is_slow_to_scan(self.sql, &outbox.table).await? {
-                scanned.entry(path).or_default().push(&outbox.table);
+            if !is_indexed? && notes_scans {
+                note_scans(self.sql, &[(&outbox.table, &path)]).await?;
             }
             queries.push((table, query));
         }
-        for (path, names) in scanned {
-            let what = format!("this command must scan all rows of {}", tables::summary(&names).unwrap_or_default());
-            let note =
-                Diagnostic::new(codes::EXPLAIN_SCANS, what).cause(format!("no index starts with the column {path:?}"));
-            output::error_problem(&output::Problem::new("note", note));
-        }
+        let _spinner = progress::wait("reading rows");
         let mut rows = Vec::new();
         for (table, query) in queries {
             rows.extend(self.rows_of(reader, table, query).await?);
@@ -274,7 +278,7 @@ impl<'a> Explainer<'a> {
     /// Explains the events whose rows are gone, and then the rows.
     async fn answers(
         &self,
-        queue: &Queue<'_>,
+        queue: &mut Queue<'_>,
         states: &[TableStates],
         sought: Sought<'_>,
         rows: &[Row<'_>],
@@ -326,7 +330,7 @@ impl<'a> Explainer<'a> {
 
     async fn of_row(
         &self,
-        queue: &Queue<'_>,
+        queue: &mut Queue<'_>,
         row: &Row<'_>,
         reason: Reason,
         entry: Option<&Entry>,
@@ -377,7 +381,7 @@ impl<'a> Explainer<'a> {
             }
         }
         let mut answer = Answer::new(id, Reason::NotFollowed).without_row();
-        let columns: BTreeSet<String> = self.tables.iter().map(|table| tables::id_path(table.outbox)).collect();
+        let columns: BTreeSet<String> = self.settings.outboxes().iter().map(tables::id_path).collect();
         let columns = Vec::from_iter(columns).join(" or ");
         let mut reasons = vec![format!("no row has this {columns}, and no dead letter, drop or erasure has it")];
         reasons.extend(self.removals().await?);
@@ -393,15 +397,15 @@ impl<'a> Explainer<'a> {
         if self.settings.is_polling() && self.settings.poll().deletes {
             return Ok(vec!["the relay deletes each row that it has published".to_owned()]);
         }
+        let mut pruned = history::pruned_outboxes(self.sql, self.settings).await?;
+        if pruned.len() > MAX_LISTED_PRUNES {
+            let names: Vec<&String> = pruned.iter().map(|(name, _)| name).collect();
+            let latest = pruned.iter().map(|(_, time)| *time).max().unwrap_or_default();
+            pruned = vec![(tables::summary(&names).unwrap_or_default(), latest)];
+        }
         let mut removals = Vec::new();
-        for Table { outbox, .. } in self.tables {
-            if let Some(time) = history::pruned_before(self.sql, &outbox.table).await? {
-                removals.push(format!(
-                    "a prune has removed published rows of {} from before {}",
-                    outbox.table,
-                    time.to_rfc3339()
-                ));
-            }
+        for (tables, time) in pruned {
+            removals.push(format!("a prune has removed published rows of {tables} from before {}", time.to_rfc3339()));
         }
         Ok(removals)
     }

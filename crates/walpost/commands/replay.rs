@@ -63,6 +63,7 @@ async fn run(configured: &Settings, options: &Replay) -> Result<(), SetupError> 
         print("there is no open gap, so there is nothing to resend");
         return Ok(());
     }
+    sql.keep_facts();
     let plans = plan::outboxes(&sql, settings, request, &gaps).await?;
     let is_sorted = options.is_agreed || progress.position.events > 0;
     let spool = is_sorted.then(Spool::new).transpose()?;

@@ -1,5 +1,6 @@
 //! Reads the JSON files of a contract directory.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -11,6 +12,9 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The most entries to visit, which also ends a loop of symbolic links.
 const MAX_ENTRIES: usize = 10_000;
+
+/// The most bytes to read again because several links lead to one file.
+const MAX_REPEATED_BYTES: usize = 16 << 20;
 
 /// Reads every `.json` file in and below a directory. Skips hidden entries, such as the versions of a Kubernetes
 /// `ConfigMap`, whose visible files are links to them.
@@ -28,6 +32,8 @@ pub(crate) fn read(directory: &Path) -> Result<Files, String> {
         ));
     }
     let (mut files, mut directories, mut count) = (Files::new(), vec![String::new()], 0);
+    let mut targets = BTreeSet::new();
+    let mut repeated_bytes = 0;
     while let Some(prefix) = directories.pop() {
         let parent = directory.join(&prefix);
         for entry in parent.read_dir().map_err(|error| unreadable(&parent, &error))? {
@@ -50,6 +56,13 @@ pub(crate) fn read(directory: &Path) -> Result<Files, String> {
                 directories.push(format!("{prefix}{name}/"));
             } else if target.is_file() {
                 let content = input::read_file(&target, MAX_FILE_BYTES).map_err(|error| unreadable(&path, &error))?;
+                if !targets.insert(target) {
+                    repeated_bytes += content.len();
+                }
+                if repeated_bytes > MAX_REPEATED_BYTES {
+                    let cause = format!("its links repeat more than {} MiB of files", MAX_REPEATED_BYTES >> 20);
+                    return Err(unreadable(directory, &io::Error::other(cause)));
+                }
                 files.insert(format!("{prefix}{name}"), content);
             }
         }

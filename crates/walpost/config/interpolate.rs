@@ -8,6 +8,13 @@ use std::io;
 use std::path::Path;
 
 use super::environment::Environment;
+use super::finding::MAX_ERRORS;
+
+/// The size limit of one string after its references were expanded.
+const MAX_VALUE_BYTES: usize = 4 << 20;
+
+/// The size limit of all strings of a configuration together.
+pub(super) const MAX_TOTAL_BYTES: usize = 64 << 20;
 
 /// The reason why a reference cannot be expanded.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +35,18 @@ pub(super) enum ExpandError {
          nor a file (${{file:/path}}); use `$${{` for a literal `${{`"
     )]
     Unknown(String),
+    /// The references make one string too large.
+    #[error(
+        "[config_too_large] the references expand this value to more than {} MiB; name each file only once",
+        MAX_VALUE_BYTES >> 20
+    )]
+    ValueTooLarge,
+    /// They make the whole configuration too large.
+    #[error(
+        "[config_too_large] the references expand the configuration to more than {} MiB; include fewer or smaller files",
+        MAX_TOTAL_BYTES >> 20
+    )]
+    TotalTooLarge,
     /// The file cannot be read.
     #[error(
         "[config_file_unreadable] cannot read the file {path}: {cause}; \
@@ -63,6 +82,9 @@ pub(super) fn expand(text: &str, env: &dyn Environment) -> Result<String, Vec<Ex
                 Ok(value) => expanded.push_str(&value),
                 Err(error) => errors.push(error),
             }
+            if must_stop(&expanded, &mut errors) {
+                return Err(errors);
+            }
             closed
         } else {
             expanded.push('$');
@@ -92,8 +114,20 @@ pub(super) fn expand_prefixed(text: &str, env: &dyn Environment) -> Result<Strin
             Ok(text) => expanded.push_str(&text),
             Err(error) => errors.push(error),
         }
+        if must_stop(&expanded, &mut errors) {
+            return Err(errors);
+        }
     }
     if errors.is_empty() { Ok(expanded) } else { Err(errors) }
+}
+
+/// Returns whether a string has exceeded a limit, and adds the error for its size.
+fn must_stop(expanded: &str, errors: &mut Vec<ExpandError>) -> bool {
+    let is_too_large = expanded.len() > MAX_VALUE_BYTES;
+    if is_too_large {
+        errors.push(ExpandError::ValueTooLarge);
+    }
+    is_too_large || errors.len() > MAX_ERRORS
 }
 
 /// Resolves the text between `${` and `}`.
@@ -165,6 +199,17 @@ mod tests {
         ];
         for (text, expected) in cases {
             assert_eq!(expand(text, &env()).unwrap(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_value_has_a_size_limit() {
+        let env = env().with_file("/big", &"x".repeat(1 << 20));
+        for expand in [expand, expand_prefixed] {
+            assert_eq!(expand(&"${file:/big}".repeat(4), &env).unwrap().len(), MAX_VALUE_BYTES);
+            let errors = expand(&"${file:/big}".repeat(50_000), &env).unwrap_err();
+            assert!(matches!(errors[..], [ExpandError::ValueTooLarge]), "{errors:?}");
+            assert_eq!(expand(&"${file:/none}".repeat(50_000), &env).unwrap_err().len(), MAX_ERRORS + 1);
         }
     }
 

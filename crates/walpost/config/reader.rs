@@ -6,7 +6,7 @@ use walpost_core::util::nearest::nearest;
 
 use super::environment::Environment;
 use super::finding::{Findings, Place};
-use super::interpolate::{self, ExpandError, expand};
+use super::interpolate::{self, ExpandError, MAX_TOTAL_BYTES};
 use super::overrides;
 use walpost_import::options::DECIDE_PREFIX;
 
@@ -19,12 +19,17 @@ pub(super) struct TomlReader<'a> {
     pub(super) findings: Findings,
     /// The section header and name of every valid key, used to suggest where a misplaced key belongs.
     known: Vec<(&'static str, &'static str)>,
+    /// The size of the strings that were expanded so far.
+    expanded_bytes: usize,
 }
+
+/// A function that expands the references in a string.
+type Expansion = fn(&str, &dyn Environment) -> Result<String, Vec<ExpandError>>;
 
 impl<'a> TomlReader<'a> {
     pub(super) fn new(text: &'a str, env: &'a dyn Environment, known: Vec<(&'static str, &'static str)>) -> Self {
         let line_starts = std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
-        Self { text, line_starts, env, findings: Findings::default(), known }
+        Self { text, line_starts, env, findings: Findings::default(), known, expanded_bytes: 0 }
     }
 
     pub(super) fn place<T>(&self, spanned: &Spanned<T>) -> Option<Place> {
@@ -119,30 +124,37 @@ impl<'a> TomlReader<'a> {
 
     /// Expands the references in a string. Records an error for each one that fails.
     pub(super) fn expand<T>(&mut self, text: &str, key: &str, at: &Spanned<T>) -> Option<String> {
-        if overrides::place(at).is_some() {
-            return Some(text.to_owned());
-        }
-        self.report(expand(text, self.env), key, at)
+        self.expand_with(interpolate::expand, text, key, at)
     }
 
     /// Expands only the `${env:…}` and `${file:…}` references, for a string under `[outbox.router]`.
     pub(super) fn expand_prefixed<T>(&mut self, text: &str, key: &str, at: &Spanned<T>) -> Option<String> {
+        self.expand_with(interpolate::expand_prefixed, text, key, at)
+    }
+
+    fn expand_with<T>(&mut self, expansion: Expansion, text: &str, key: &str, at: &Spanned<T>) -> Option<String> {
         if overrides::place(at).is_some() {
             return Some(text.to_owned());
         }
-        self.report(interpolate::expand_prefixed(text, self.env), key, at)
-    }
-
-    fn report<T>(&mut self, expanded: Result<String, Vec<ExpandError>>, key: &str, at: &Spanned<T>) -> Option<String> {
-        match expanded {
-            Ok(expanded) => Some(expanded),
-            Err(errors) => {
-                for error in errors {
-                    self.error(key, at, error.to_string());
-                }
-                None
-            }
+        // The file is already invalid, and each further reference could read a megabyte.
+        let has_given_up = self.findings.is_full() || self.expanded_bytes > MAX_TOTAL_BYTES;
+        if has_given_up && text.contains("${") {
+            return None;
         }
+        let errors = match expansion(text, self.env) {
+            Ok(expanded) => {
+                self.expanded_bytes += expanded.len();
+                if has_given_up || self.expanded_bytes <= MAX_TOTAL_BYTES {
+                    return Some(expanded);
+                }
+                vec![ExpandError::TotalTooLarge]
+            }
+            Err(errors) => errors,
+        };
+        for error in errors {
+            self.error(key, at, error.to_string());
+        }
+        None
     }
 }
 

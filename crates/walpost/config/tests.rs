@@ -37,6 +37,16 @@ fn with(source: &str, sections: &str) -> String {
 }
 
 #[test]
+fn all_references_together_have_a_size_limit() {
+    let env = Fake::default().with_file("/big", &"x".repeat(1 << 20));
+    let section = |number| format!("[[outbox]]\ntable = \"t{number}\"\ntime_column = \"${{file:/big}}\"\n");
+    let sections: String = (0..900).map(section).collect();
+    let errors = parse_any(&with("", &sections), false, &env).unwrap_err();
+    let too_large = errors.iter().filter(|error| error.reason.starts_with("[config_too_large]"));
+    assert_eq!(too_large.map(|error| error.key.as_str()).collect::<Vec<_>>(), ["outbox[64].time_column"]);
+}
+
+#[test]
 fn minimal_configuration_uses_defaults() {
     let Loaded { settings, warnings } = parse_fake(MINIMAL).unwrap();
     assert_eq!(warnings, []);

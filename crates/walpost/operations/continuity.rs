@@ -33,6 +33,8 @@ pub(crate) struct Continuity<'a> {
     pub(crate) attachments: Option<&'a Attachments>,
     /// The entries of the relay's last check, for a role that cannot store them.
     pub(crate) remembered: Option<&'a Entries>,
+    /// Whether to list the rows of every leaf, however long that takes. No stream waits for `init`.
+    pub(crate) lists_all: bool,
 }
 
 /// A plan, and what it was made from.
@@ -58,7 +60,7 @@ impl Planned {
 impl<'a> Continuity<'a> {
     /// Returns the inputs of a command.
     pub(crate) fn new(sql: &'a sql::Session, settings: &'a Settings) -> Self {
-        Self { sql, settings, attachments: None, remembered: None }
+        Self { sql, settings, attachments: None, remembered: None, lists_all: false }
     }
 
     fn store(self) -> RecordStore<'a> {

@@ -155,6 +155,18 @@ pub(crate) async fn pruned_before(sql: &sql::Session, table: &TableName) -> Resu
     history::pruned_before(sql, &table.to_string()).await
 }
 
+/// Like [`pruned_before`], for all outboxes. It leaves out those without a prune.
+pub(crate) async fn pruned_outboxes(
+    sql: &sql::Session,
+    settings: &Settings,
+) -> Result<Vec<(String, Timestamp)>, PostgresError> {
+    if !RelayTable::History.is_usable(sql).await? {
+        return Ok(Vec::new());
+    }
+    let tables: Vec<String> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
+    history::pruned_tables(sql, &tables).await
+}
+
 /// Returns whether the last recorded backfill of a table had another `where`.
 pub(crate) async fn backfill_differs(
     sql: &sql::Session,

@@ -50,7 +50,8 @@ pub(crate) async fn matching_tables(sql: &sql::Session, settings: &Settings) -> 
 async fn matching(sql: &sql::Session, settings: &Settings) -> Result<(Vec<TableName>, Vec<TableName>), PostgresError> {
     let matching = matching_tables(sql, settings).await?;
     let names: BTreeSet<&str> = matching.iter().map(|table| table.table.as_str()).collect();
-    let publications = inspect::publications_of(sql, settings.source().publications(), &Vec::from_iter(names)).await?;
+    let publications =
+        inspect::publications_limited_to(sql, settings.source().publications(), &Vec::from_iter(names)).await?;
     let inserts = publications.iter().filter(|publication| publication.inserts);
     let published: BTreeSet<&TableName> = inserts.flat_map(|found| &found.tables).map(|table| &table.name).collect();
     Ok(matching.into_iter().partition(|table| published.contains(table)))

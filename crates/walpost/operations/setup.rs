@@ -405,7 +405,9 @@ impl Preparation {
         is_first_checkpoint: bool,
     ) -> Result<(), PostgresError> {
         let attachments = coverage::attachments_at_slot(&self.sql, settings).await?;
-        let continuity = Continuity { attachments: Some(&attachments), ..Continuity::new(&self.sql, settings) };
+        let lists_all = self.wanted.caller != Caller::Relay;
+        let continuity =
+            Continuity { attachments: Some(&attachments), lists_all, ..Continuity::new(&self.sql, settings) };
         Box::pin(continuity.apply(Event::SetUp { position, is_first_checkpoint })).await.map(drop)
     }
 

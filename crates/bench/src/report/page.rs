@@ -28,6 +28,7 @@ pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
         ("destinations results", or_command(report.destinations.as_ref(), "--only destinations --peers")),
         ("contracts results", or_command(report.contracts.as_ref(), "--only contracts")),
         ("database results", or_command(report.database.as_ref(), "--only database")),
+        ("growth results", or_command(report.growth.as_ref(), "--only growth")),
         ("soak results", or_command(report.soak.as_ref(), "--only soak")),
         ("fill results", or_command(report.fill.as_ref(), "--only fill")),
         ("deferral results", or_command(report.deferral.as_ref(), "--only deferral")),
@@ -103,6 +104,7 @@ impl fmt::Display for Contest {
             | Task::Deferral(_)
             | Task::Fill(_)
             | Task::Database(_)
+            | Task::Growth(_)
             | Task::Destination(_) => None,
         };
         let name = format!("`{}`", self.workload);

@@ -38,6 +38,8 @@ section! {
     CONFIG_VARIABLE_EMPTY = "config_variable_empty" (Lasting):
         "A variable that selects the database, the relay or a table is empty. Give it a value, or unset it.";
     CONFIG_REFERENCE_INVALID = "config_reference_invalid": "A `${…}` reference is malformed.";
+    CONFIG_TOO_LARGE = "config_too_large":
+        "The `${…}` references expand one value to more than 4 MiB, or all values to more than 64 MiB.";
     CONFIG_FILE_UNREADABLE = "config_file_unreadable": "A file that the configuration names cannot be read.";
     CONFIG_IMPORT_UNDECIDED = "config_import_undecided":
         "An imported or generated option is unresolved. Follow its `DECIDE` comment.";

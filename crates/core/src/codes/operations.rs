@@ -121,7 +121,8 @@ section! {
     ARCHIVE_FAILED = "archive_failed":
         "The archive cannot be written, so the rows stay. Check the directory and its free space.";
     ARCHIVE_UNREADABLE = "archive_unreadable": "The file cannot be opened, or is not an archive. Check its path.";
-    ARCHIVE_DAMAGED = "archive_damaged": "The archive is truncated or was altered. Restore it from a backup.";
+    ARCHIVE_DAMAGED = "archive_damaged":
+        "The archive is truncated or was altered, or has a line that no row can have. Restore it from a backup.";
     ARCHIVE_FORMAT_NEWER = "archive_format_newer": "A newer walpost wrote the archive. Read it with that version.";
     ARCHIVE_KEY_MISSING = "archive_key_missing":
         "The archive is encrypted. Pass the key that the message names with `--key-file`.";

@@ -63,7 +63,9 @@ section! {
     CONTRACT_MISSING = "contract_missing": "The contract directory has no schema for the event's type and version.";
     CONTRACT_INVALID = "contract_invalid":
         "A file in the contract directory is not a valid schema or has a mistyped keyword, or a `$ref` leaves the \
-         directory.";
+         directory. Or its references expand beyond a limit.";
+    CONTRACT_TOO_COMPLEX = "contract_too_complex":
+        "Two schemas combine too many alternatives to be compared. Simplify them, or review the change yourself.";
     CONTRACT_UNREADABLE = "contract_unreadable":
         "The contract directory cannot be read, exceeds a limit, or has a link that leaves it.";
     CONTRACT_UNUSED = "contract_unused" (Lasting): "A file has no version in its name, and no schema refers to it.";

@@ -415,7 +415,13 @@ impl World {
         let empty = Range::placeholder(outbox, &outbox.leaves[0], self.records.period(&table()).unwrap());
         let ranges = self.records.ranges.as_mut().unwrap();
         ranges.retain(|range| !range.is_complete);
-        ranges.push(Range { id: Some(id), from_xid: 0, until_xid: id, has_list: !unproven.is_empty(), ..empty });
+        ranges.push(Range {
+            id: Some(id),
+            from_xid: 0,
+            until_xid: id,
+            list_bytes: i32::from(!unproven.is_empty()),
+            ..empty
+        });
         self.lists.insert(id, unproven);
     }
 

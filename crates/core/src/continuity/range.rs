@@ -49,8 +49,8 @@ pub struct Range {
     pub from_xid: i64,
     pub until_xid: i64,
     pub began_at: Timestamp,
-    /// Whether it lists any unproven row.
-    pub has_list: bool,
+    /// About how large its list of unproven rows is. It is 0 only if the list is empty.
+    pub list_bytes: i32,
     pub is_complete: bool,
     pub is_migrated: bool,
 }
@@ -71,10 +71,16 @@ impl Range {
             from_xid: NEVER,
             until_xid: 0,
             began_at: period.since,
-            has_list: false,
+            list_bytes: 0,
             is_complete: true,
             is_migrated: false,
         }
+    }
+
+    /// Returns whether it lists any unproven row.
+    #[must_use]
+    pub fn has_list(&self) -> bool {
+        self.list_bytes > 0
     }
 
     pub(super) fn is_placeholder(&self) -> bool {

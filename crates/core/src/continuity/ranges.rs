@@ -55,7 +55,7 @@ impl Planner<'_> {
         if !extended.is_empty()
             && let Some(until_xid) = self.horizon(period)
         {
-            self.write(Write::ExtendRanges { ids: extended, until_xid });
+            self.extend(extended, until_xid);
         }
         if !listing.unlisted.is_empty() || !listing.incomplete.is_empty() {
             self.plan.listings.push(listing);
@@ -66,6 +66,14 @@ impl Planner<'_> {
         match self.event {
             Event::Check { horizon, .. } if period.awaits_start.is_none() => horizon,
             _ => None,
+        }
+    }
+
+    /// Adds the ranges to the write of the previous outbox if it can, so that many outboxes need only one statement.
+    fn extend(&mut self, extended: Vec<i64>, horizon: i64) {
+        match self.plan.writes.last_mut() {
+            Some(Write::ExtendRanges { ids, until_xid }) if *until_xid == horizon => ids.extend(extended),
+            _ => self.write(Write::ExtendRanges { ids: extended, until_xid: horizon }),
         }
     }
 
@@ -125,7 +133,7 @@ impl Planner<'_> {
         let period_xid = self.records.period(&outbox.table).map(|period| period.since_xid);
         for range in self.records.ranges_of(outbox.relation).filter(|range| range.scope == outbox.scope) {
             let has_only_proven_rows =
-                Some(range.period_xid) == period_xid && range.from_xid == 0 && range.is_complete && !range.has_list;
+                Some(range.period_xid) == period_xid && range.from_xid == 0 && range.is_complete && !range.has_list();
             if self.catalog.other_leaves.contains_key(&range.leaf) && (has_new_gap || !has_only_proven_rows) {
                 return true;
             }

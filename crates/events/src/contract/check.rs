@@ -4,8 +4,8 @@ use jsonschema::{Registry, Uri};
 use serde_json::Value;
 
 use super::compatibility::breaking_changes;
-use super::shape::Node;
 use super::{Contracts, Files, Problem, SAMPLES, Schema, name_of_schema, typos};
+use crate::json_schema::Node;
 
 /// The keyword with which a schema declares that it breaks the previous version on purpose.
 const INTENDED: &str = "x-breaking";
@@ -85,17 +85,25 @@ impl Contracts {
 
 /// `baseline` names the old schema, and `remedy` says how to make such a change on purpose.
 fn compare(old: &Schema, new: &Schema, baseline: &str, remedy: &str) -> Vec<Problem> {
+    if old.compiled.is_same_as(&new.compiled) {
+        return Vec::new();
+    }
     let messages = match (old.compiled.index(), new.compiled.index()) {
-        (Ok(old_index), Ok(new_index)) => {
-            let changes = breaking_changes(root(old, &old_index), root(new, &new_index));
-            changes.iter().map(|change| format!("{change}, compared with {baseline}; undo that, or {remedy}")).collect()
-        }
+        (Ok(old_index), Ok(new_index)) => match breaking_changes(root(old, &old_index), root(new, &new_index)) {
+            Some(changes) => {
+                let describe = |change| format!("{change}, compared with {baseline}; undo that, or {remedy}");
+                changes.iter().map(describe).collect()
+            }
+            None => vec![format!(
+                "[contract_too_complex] the schema combines too many alternatives to be compared with {baseline}; \
+                 simplify it, or review the change yourself and {remedy}"
+            )],
+        },
         (Err(error), _) | (_, Err(error)) => vec![format!("[contract_invalid] invalid schema: {error}")],
     };
     messages.into_iter().map(|message| Problem::new(&new.file, message)).collect()
 }
 
 pub(super) fn root<'a>(schema: &'a Schema, (registry, base): &'a (Registry<'a>, Uri<String>)) -> Node<'a> {
-    let schema = schema.compiled.document();
-    Node { schema, resolver: registry.resolver(base.clone()) }.child(schema)
+    Node::root(schema.compiled.document(), registry, base)
 }

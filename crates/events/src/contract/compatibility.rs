@@ -7,20 +7,28 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::Value;
 
-use super::shape::{Node, Shape, Step, addresses};
+use super::budget::Budget;
+use super::shape::{Shape, Step, addresses};
+use crate::json_schema::Node;
 
 /// Returns a message for each breaking change. A definition that is used in several places is reported once, at its
-/// shortest path.
-pub(super) fn breaking_changes<'a>(old: Node<'a>, new: Node<'a>) -> Vec<String> {
+/// shortest path. Returns `None` if the comparison would take too long.
+pub(super) fn breaking_changes<'a>(old: Node<'a>, new: Node<'a>) -> Option<Vec<String>> {
+    let budget = &Budget::default();
     let mut comparison = Comparison::default();
     comparison.queue.push_back(("$".to_owned(), vec![old], vec![new]));
     let mut seen = BTreeSet::new();
     while let Some((path, old, new)) = comparison.queue.pop_front() {
         if seen.insert((addresses(&old), addresses(&new))) {
-            comparison.compare_values(&path, &Shape::alternatives(&old), &Shape::alternatives(&new));
+            let old = Shape::alternatives(&old, budget);
+            let new = Shape::alternatives(&new, budget);
+            comparison.compare_values(&path, &old, &new, budget);
+        }
+        if budget.is_exhausted() {
+            return None;
         }
     }
-    comparison.changes
+    Some(comparison.changes)
 }
 
 #[derive(Default)]
@@ -28,6 +36,7 @@ struct Comparison<'a> {
     /// The path of each value that is still to be compared, and its old and new subschemas.
     queue: VecDeque<(String, Vec<Node<'a>>, Vec<Node<'a>>)>,
     changes: Vec<String>,
+    reported: BTreeSet<String>,
 }
 
 /// An alternative, and its [tags](Shape::tags).
@@ -35,12 +44,12 @@ type Tagged<'s, 'a> = (&'s Shape<'a>, BTreeMap<&'a str, &'a Value>);
 
 impl<'a> Comparison<'a> {
     fn report(&mut self, change: String) {
-        if !self.changes.contains(&change) {
+        if self.reported.insert(change.clone()) {
             self.changes.push(change);
         }
     }
 
-    fn compare_values(&mut self, path: &str, old: &[Shape<'a>], new: &[Shape<'a>]) {
+    fn compare_values(&mut self, path: &str, old: &[Shape<'a>], new: &[Shape<'a>], budget: &Budget) {
         let (old_types, new_types) = (all_types(old), all_types(new));
         // A consumer that handles null, or any type, also handles less.
         let is_kept = |types: &BTreeSet<&str>| {
@@ -55,10 +64,12 @@ impl<'a> Comparison<'a> {
         let [old, new] = [old, new].map(|shapes| {
             let containers = shapes.iter().filter(|shape| shape.may_be("object") || shape.may_be("array"));
             // Without a choice, a constant such as a version number may change.
-            Vec::from_iter(containers.map(|shape| (shape, if has_choice { shape.tags() } else { BTreeMap::new() })))
+            Vec::from_iter(
+                containers.map(|shape| (shape, if has_choice { shape.tags(budget) } else { BTreeMap::new() })),
+            )
         });
         for alternative @ (shape, tags) in &old {
-            match (closest(alternative, &new), tags.first_key_value()) {
+            match (closest(alternative, &new, budget), tags.first_key_value()) {
                 (Some(changed), _) => self.compare_parts(path, shape, changed),
                 (None, Some((name, value))) => {
                     self.report(format!(
@@ -70,7 +81,9 @@ impl<'a> Comparison<'a> {
         }
         // A consumer takes a new alternative for an old one, unless a tag distinguishes them.
         for alternative in &new {
-            closest(alternative, &old).into_iter().for_each(|shape| self.compare_parts(path, shape, alternative.0));
+            if let Some(shape) = closest(alternative, &old, budget) {
+                self.compare_parts(path, shape, alternative.0);
+            }
         }
     }
 
@@ -104,7 +117,14 @@ fn all_types<'a>(shapes: &[Shape<'a>]) -> Option<BTreeSet<&'a str>> {
 }
 
 /// Returns the candidate that is most like an alternative, among those that its type and its tags do not rule out.
-fn closest<'s, 'a>((shape, tags): &Tagged<'_, 'a>, candidates: &[Tagged<'s, 'a>]) -> Option<&'s Shape<'a>> {
+fn closest<'s, 'a>(
+    (shape, tags): &Tagged<'_, 'a>,
+    candidates: &[Tagged<'s, 'a>],
+    budget: &Budget,
+) -> Option<&'s Shape<'a>> {
+    if !budget.allows(shape.size() + candidates.len()) {
+        return None;
+    }
     let may_match = |(other, other_tags): &&Tagged<'s, 'a>| {
         ["object", "array"].iter().any(|name| shape.may_be(name) && other.may_be(name))
             && tags.iter().all(|(name, value)| other_tags.get(name).is_none_or(|other| other == value))
@@ -114,7 +134,7 @@ fn closest<'s, 'a>((shape, tags): &Tagged<'_, 'a>, candidates: &[Tagged<'s, 'a>]
             one.parts.keys().filter(|step| !other.parts.contains_key(step)).count()
         };
         let retyped = shape.parts.iter().filter(|(step, nodes)| {
-            let types = |nodes: &[Node<'a>]| all_types(&Shape::alternatives(nodes));
+            let types = |nodes: &[Node<'a>]| all_types(&Shape::alternatives(nodes, budget));
             other.parts.get(step).is_some_and(|others| types(nodes) != types(others))
         });
         missing(shape, other) + missing(other, shape) + (&shape.required ^ &other.required).len() + retyped.count()
@@ -124,7 +144,7 @@ fn closest<'s, 'a>((shape, tags): &Tagged<'_, 'a>, candidates: &[Tagged<'s, 'a>]
         ref several => {
             let fewest = several.iter().map(differences).min();
             let closest = several.iter().copied().filter(|other| Some(differences(other)) == fewest);
-            closest.min_by_key(|other| shape.distance(other))
+            closest.min_by_key(|other| shape.distance(other, budget))
         }
     }
 }

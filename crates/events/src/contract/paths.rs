@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::Validation;
+use super::budget::Budget;
 use super::check::root;
-use super::shape::{Node, Shape, Step, addresses};
+use super::shape::{Shape, Step, addresses};
+use crate::json_schema::Node;
 use crate::redact::Path;
 use crate::redact::path::Selector;
 
 impl Validation {
-    /// Unstable. Returns whether any schema describes a value at this path.
+    /// Unstable. Returns whether any schema describes a value at this path, or is too complex to rule that out.
     #[doc(hidden)]
     #[must_use]
     pub fn has_path(&self, path: &Path) -> bool {
@@ -19,6 +21,7 @@ impl Validation {
 }
 
 fn leads_to_value(root: Node<'_>, path: &Path) -> bool {
+    let budget = Budget::default();
     let mut seen = BTreeSet::new();
     // The subschemas of a value, and the index of the path's next step.
     let mut pending = vec![(vec![root], 0)];
@@ -27,13 +30,16 @@ fn leads_to_value(root: Node<'_>, path: &Path) -> bool {
         if !seen.insert((addresses(&nodes), at)) {
             continue;
         }
-        for (part, nodes) in Shape::alternatives(&nodes).into_iter().flat_map(|shape| shape.parts) {
+        for (part, nodes) in Shape::alternatives(&nodes, &budget).into_iter().flat_map(|shape| shape.parts) {
             if step.is_recursive {
                 pending.push((nodes.clone(), at));
             }
             if selects(&step.selector, part) {
                 pending.push((nodes, at + 1));
             }
+        }
+        if budget.is_exhausted() {
+            return true;
         }
     }
     false

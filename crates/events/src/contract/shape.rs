@@ -3,18 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ptr;
 
-use referencing::{Draft, Resolver};
 use serde_json::Value;
+
+use super::budget::Budget;
+use crate::json_schema::Node;
 
 /// The most alternatives that are kept for one value. Combined `anyOf` lists multiply.
 const MAX_SHAPES: usize = 1000;
-
-/// A subschema, and the resolver for its references.
-#[derive(Clone)]
-pub(super) struct Node<'a> {
-    pub(super) schema: &'a Value,
-    pub(super) resolver: Resolver<'a>,
-}
 
 /// The way from a value to a part of it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,21 +35,21 @@ pub(super) struct Shape<'a> {
 
 impl<'a> Shape<'a> {
     /// Returns the alternatives for a value to which all `nodes` apply.
-    pub(super) fn alternatives(nodes: &[Node<'a>]) -> Vec<Self> {
+    pub(super) fn alternatives(nodes: &[Node<'a>], budget: &Budget) -> Vec<Self> {
         let mut shapes = vec![Self::default()];
         for node in nodes {
-            let expanded = expand(node, &mut Vec::new());
-            shapes = product(&shapes, &expanded);
+            let expanded = expand(node, &mut Vec::new(), budget);
+            shapes = product(&shapes, &expanded, budget);
         }
         shapes
     }
 
     /// Returns the fields that have a fixed value, by which a consumer distinguishes alternatives.
-    pub(super) fn tags(&self) -> BTreeMap<&'a str, &'a Value> {
+    pub(super) fn tags(&self, budget: &Budget) -> BTreeMap<&'a str, &'a Value> {
         let mut tags = BTreeMap::new();
         for (step, nodes) in &self.parts {
             if let Step::Field(name) = step
-                && let [only] = Self::alternatives(nodes).as_slice()
+                && let [only] = Self::alternatives(nodes, budget).as_slice()
                 && let Some(constant) = only.constant
             {
                 tags.insert(*name, constant);
@@ -64,11 +59,13 @@ impl<'a> Shape<'a> {
     }
 
     /// Counts the differences from another shape at every depth. Nested alternatives are paired in their order.
-    pub(super) fn distance(&self, other: &Self) -> usize {
+    pub(super) fn distance(&self, other: &Self, budget: &Budget) -> usize {
         let mut distance = 0;
         let mut seen = BTreeSet::new();
         let mut pairs = vec![(self.clone(), other.clone())];
-        while let Some((one, other)) = pairs.pop() {
+        while let Some((one, other)) = pairs.pop()
+            && budget.allows(one.size() + other.size())
+        {
             distance += usize::from(one.types != other.types);
             distance += usize::from(one.constant != other.constant);
             distance += one.required.symmetric_difference(&other.required).count();
@@ -79,14 +76,19 @@ impl<'a> Shape<'a> {
                     continue;
                 };
                 if seen.insert((addresses(nodes), addresses(other_nodes))) {
-                    let shapes = Self::alternatives(nodes);
-                    let others = Self::alternatives(other_nodes);
+                    let shapes = Self::alternatives(nodes, budget);
+                    let others = Self::alternatives(other_nodes, budget);
                     distance += shapes.len().abs_diff(others.len());
                     pairs.extend(shapes.into_iter().zip(others));
                 }
             }
         }
         distance
+    }
+
+    /// Returns about how many steps it takes to copy or compare the shape.
+    pub(super) fn size(&self) -> usize {
+        1 + self.parts.len()
     }
 
     /// Returns whether the value may have the JSON Schema type with this name.
@@ -137,44 +139,24 @@ impl<'a> Shape<'a> {
     }
 }
 
-impl<'a> Node<'a> {
-    /// Enters a subschema, whose `$id` may change the base of its references.
-    pub(super) fn child(&self, schema: &'a Value) -> Self {
-        let resource = Draft::default().create_resource_ref(schema);
-        let resolver = match self.resolver.in_subresource(resource) {
-            Ok(resolver) => resolver,
-            Err(_) => self.resolver.clone(),
-        };
-        Self { schema, resolver }
-    }
-
-    /// Follows `$ref`.
-    fn target(&self) -> Option<Self> {
-        let reference = self.schema.get("$ref")?.as_str()?;
-        let resolved = self.resolver.lookup(reference).ok()?;
-        let (schema, resolver, _) = resolved.into_inner();
-        Some(Self { schema, resolver })
-    }
-}
-
 /// Identifies some subschemas, so that a walk through a recursive schema ends.
 pub(super) fn addresses(nodes: &[Node<'_>]) -> BTreeSet<*const Value> {
     nodes.iter().map(|node| ptr::from_ref(node.schema)).collect()
 }
 
 /// Resolves `$ref`, `allOf`, `anyOf` and `oneOf`. `open` has the subschemas that are being expanded, to end a cycle.
-fn expand<'a>(node: &Node<'a>, open: &mut Vec<&'a Value>) -> Vec<Shape<'a>> {
+fn expand<'a>(node: &Node<'a>, open: &mut Vec<&'a Value>, budget: &Budget) -> Vec<Shape<'a>> {
     let is_cycle = open.iter().any(|schema| ptr::eq(*schema, node.schema));
-    if is_cycle {
+    if !budget.allows(1) || is_cycle {
         return vec![Shape::default()];
     }
     open.push(node.schema);
     let mut shapes = vec![Shape::own(node)];
     if let Some(target) = node.target() {
-        shapes = product(&shapes, &expand(&target, open));
+        shapes = product(&shapes, &expand(&target, open, budget), budget);
     }
     for schema in list(node.schema, "allOf") {
-        shapes = product(&shapes, &expand(&node.child(schema), open));
+        shapes = product(&shapes, &expand(&node.child(schema), open, budget), budget);
     }
     for keyword in ["anyOf", "oneOf"] {
         if node.schema.get(keyword).is_none() {
@@ -182,23 +164,23 @@ fn expand<'a>(node: &Node<'a>, open: &mut Vec<&'a Value>) -> Vec<Shape<'a>> {
         }
         let mut branches = Vec::new();
         for schema in list(node.schema, keyword) {
-            branches.extend(expand(&node.child(schema), open));
+            branches.extend(expand(&node.child(schema), open, budget));
         }
-        shapes = product(&shapes, &branches);
+        shapes = product(&shapes, &branches, budget);
     }
     open.pop();
     shapes
 }
 
 /// Combines each shape with each of the others.
-fn product<'a>(shapes: &[Shape<'a>], others: &[Shape<'a>]) -> Vec<Shape<'a>> {
+fn product<'a>(shapes: &[Shape<'a>], others: &[Shape<'a>], budget: &Budget) -> Vec<Shape<'a>> {
     let mut combined = Vec::new();
     for shape in shapes {
         for other in others {
-            combined.extend(shape.and(other));
-            if combined.len() == MAX_SHAPES {
+            if combined.len() == MAX_SHAPES || !budget.allows(shape.size() + other.size()) {
                 return combined;
             }
+            combined.extend(shape.and(other));
         }
     }
     combined

@@ -191,3 +191,46 @@ fn alternatives_that_differ_only_deep_down_are_paired_correctly() {
     assert_eq!(changes(old.clone(), either("integer", "string")), [""; 0]);
     assert_eq!(changes(old, either("string", "boolean"))[0], "[contract_field_retyped] $.a.b.c");
 }
+
+/// Returns a schema whose definitions each refer to later ones, as `links` says.
+fn chain(length: usize, links: impl Fn(usize) -> Value) -> Value {
+    let mut definitions: serde_json::Map<_, _> = (0..length).map(|n| (format!("d{n}"), links(n))).collect();
+    definitions.insert(format!("d{length}"), json!({"type": "object"}));
+    json!({"properties": {"a": {"$ref": "#/$defs/d0"}}, "$defs": definitions})
+}
+
+fn reference(number: usize) -> Value {
+    json!({"$ref": format!("#/$defs/d{number}")})
+}
+
+#[test]
+fn references_that_expand_without_measure_are_refused() {
+    let twice = |keyword: &'static str| move |n: usize| json!({keyword: [reference(n + 1), reference(n + 1)]});
+    for schema in [
+        chain(40, twice("allOf")),
+        chain(40, twice("anyOf")),
+        chain(40, |n| json!({"if": reference(n + 1), "then": reference(n + 1)})),
+        chain(20_000, |n| reference(n + 1)),
+    ] {
+        let problems = Contracts::compile(&files(&[("A.v1.json", schema)])).unwrap_err();
+        assert!(problems[0].message.starts_with("[contract_invalid]"), "{problems:?}");
+        assert!(problems[0].message.contains("references"), "{problems:?}");
+    }
+    for schema in [chain(10, twice("allOf")), chain(100, |n| reference(n + 1))] {
+        Contracts::compile(&files(&[("A.v1.json", schema)])).unwrap();
+    }
+}
+
+#[test]
+fn a_comparison_that_would_take_too_long_says_so() {
+    let old = chain(20, |n| json!({"allOf": [reference(n + 1), reference(n + 1)]}));
+    let mut new = old.clone();
+    new["title"] = "new".into();
+    let problems = |new: Value| {
+        let files = files(&[("A.v1.json", old.clone()), ("A.v2.json", new)]);
+        Contracts::compile(&files).unwrap().check(&files)
+    };
+    assert_eq!(problems(old.clone()), []);
+    let [problem] = &problems(new)[..] else { panic!("expected one problem") };
+    assert!(problem.message.starts_with("[contract_too_complex]"), "{problem:?}");
+}

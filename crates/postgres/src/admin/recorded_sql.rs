@@ -6,8 +6,8 @@
 
 use walpost_core::table::TableName;
 
-use crate::admin::inspect::members_of;
 use crate::admin::publication_sql::table_list;
+use crate::catalog_sql::members_of;
 use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
 
 /// The member of `walpost.publisher.observed` that has the publication entries.

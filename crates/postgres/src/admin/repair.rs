@@ -11,11 +11,13 @@
 //! gap, so is every unknown one ([`TracksCommits::reaches`]).
 
 use std::sync::LazyLock;
+
+use tokio_postgres::Row;
 use walpost_core::internal::fill::Counts;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
-use crate::catalog_sql::partition_tree;
+use crate::catalog_sql::{for_each_table, partition_tree};
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::server_time::ServerTime;
@@ -96,8 +98,18 @@ const KEY: &str = "hashtextextended('walpost repair of ' || $1::text, 0)";
 /// The session has ended.
 pub async fn outbox(session: &Session, name: &TableName) -> Result<Option<Outbox>, Error> {
     let rows = session.query_prepared(&OUTBOX, &[&name.schema, &name.table]).await?;
-    let Some(row) = rows.first() else { return Ok(None) };
-    Ok(Some(Outbox {
+    rows.first().map(outbox_from).transpose()
+}
+
+/// Unstable. Like [`outbox`], for several tables in one statement. It leaves out those that do not exist.
+#[doc(hidden)]
+pub async fn outboxes(session: &Session, names: &[&TableName]) -> Result<Vec<Outbox>, Error> {
+    static QUERY: LazyLock<String> = LazyLock::new(|| for_each_table(&OUTBOX));
+    session.query_for_each(&QUERY, names).await?.iter().flatten().map(outbox_from).collect()
+}
+
+fn outbox_from(row: &Row) -> Result<Outbox, Error> {
+    Ok(Outbox {
         id: field(row, "oid")?,
         is_partitioned: field(row, "is_partitioned")?,
         may_be_read: field(row, "may_be_read")?,
@@ -107,7 +119,7 @@ pub async fn outbox(session: &Session, name: &TableName) -> Result<Option<Outbox
             updates: field(row, "updates")?,
             deletes: field(row, "deletes")?,
         },
-    }))
+    })
 }
 
 /// Returns whether the server tracks commit timestamps and, if so, the oldest one that it has.
@@ -115,13 +127,18 @@ pub async fn outbox(session: &Session, name: &TableName) -> Result<Option<Outbox
 /// # Errors
 /// The session has ended.
 pub async fn tracks_commits(session: &Session) -> Result<TracksCommits, Error> {
-    let row = session.query_one("SELECT current_setting('track_commit_timestamp')::bool", &[]).await?;
-    if !field::<bool>(&row, 0)? {
+    if !has_commit_timestamps(session).await? {
         return Ok(TracksCommits::No);
     }
     let row = session.query_one(OLDEST_COMMIT_TIME, &[]).await?;
     let first: Option<i64> = field(&row, 0)?;
     Ok(TracksCommits::Since(first.map(Timestamp::from_postgres_micros)))
+}
+
+/// Unstable. Returns whether `track_commit_timestamp` is on. Only a restart of the server changes that.
+#[doc(hidden)]
+pub async fn has_commit_timestamps(session: &Session) -> Result<bool, Error> {
+    field(&session.query_one_fact("SELECT current_setting('track_commit_timestamp')::bool").await?, 0)
 }
 
 /// Counts the rows of an outbox before and after `since`. `id` is the event id column.

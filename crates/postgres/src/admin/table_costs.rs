@@ -1,8 +1,11 @@
 //! Suggests the changes that make a large outbox as cheap as a new reference table.
 
+use std::sync::LazyLock;
+
 use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::table::TableName;
 
+use crate::catalog_sql::{for_each_table, partition_tree};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::client::sql::{Session, field};
@@ -25,17 +28,26 @@ WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text) A
   AND (SELECT max(pg_total_relation_size(relid))
        FROM (SELECT c.oid AS relid UNION SELECT relid::oid FROM pg_partition_tree(c.oid)) AS tables) >= $3";
 
-const TOTAL_BYTES: &str = "
-SELECT coalesce(sum(pg_total_relation_size(relid)), 0)::int8
-FROM (SELECT $1::text::regclass AS relid UNION SELECT relid FROM pg_partition_tree($1::text::regclass)) AS tables";
-
-/// Returns whether a table, with all its partitions, is so large that a user would notice a scan.
+/// Returns those of some tables that, with all their partitions, are so large that a user would notice a scan.
 ///
 /// # Errors
 /// The statement failed.
-pub async fn is_slow_to_scan(session: &Session, table: &TableName) -> Result<bool, Error> {
-    let bytes: i64 = session.query_value(TOTAL_BYTES, &[&quote_table(table)]).await?;
-    Ok(bytes >= MIN_BYTES)
+pub async fn slow_to_scan<'a>(session: &Session, tables: &[&'a TableName]) -> Result<Vec<&'a TableName>, Error> {
+    static IS_LARGE: LazyLock<String> = LazyLock::new(|| {
+        for_each_table(&format!(
+            "SELECT FROM pg_class AS class
+             WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::name) AND relname = $2::name
+               AND (SELECT sum(pg_total_relation_size(relid)) FROM ({}) AS tables) >= {MIN_BYTES}",
+            partition_tree("class.oid")
+        ))
+    });
+    let mut large = Vec::new();
+    for (table, rows) in tables.iter().zip(session.query_for_each(&IS_LARGE, tables).await?) {
+        if !rows.is_empty() {
+            large.push(*table);
+        }
+    }
+    Ok(large)
 }
 
 /// Returns a note for each random ID, and for a time column without an index.

@@ -15,6 +15,7 @@
 //!
 //! A session never reconnects. Its owner opens a new one.
 
+mod client_check;
 mod facts;
 mod gate;
 mod plans;
@@ -37,6 +38,7 @@ use tokio_postgres::{Client, Config, CopyOutStream, Row, RowStream, Statement};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 
+pub(crate) use self::client_check::FINISH_WITHOUT_CLIENT;
 pub(crate) use self::plans::abandon_plans;
 pub(crate) use self::pooled::TextRow;
 use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
@@ -161,7 +163,11 @@ impl Session {
         };
         if let Some(gate) = gate {
             gate.set(true);
-            session.peer = session.identify_peer(settings.application_name()).await?;
+            let (peer, checks_client) = session.identify_peer(settings.application_name()).await?;
+            session.peer = peer;
+            if checks_client {
+                session.local_settings = Some(pooled::with_client_check(statement_timeout));
+            }
             gate.set(session.peer != pooled::Peer::Server);
         } else {
             tokio::try_join!(biased; session.undo_defaults(), session.reject_fenced(settings))?;
@@ -171,16 +177,37 @@ impl Session {
 
     /// Overrides the server, database and role defaults that would break the session. `idle_session_timeout`
     /// (PostgreSQL 14) would end it while idle, and `default_transaction_read_only` would block all writes.
+    ///
+    /// It also turns the [check of the client](client_check) on, where the server has it.
     async fn undo_defaults(&self) -> Result<(), Error> {
         // Creating a slot waits for locks of running transactions; `statement_timeout` limits that wait. The stores'
         // upserts rely on READ COMMITTED. Older servers lack some settings, and `pg_settings` takes milliseconds to read.
-        const UNDO: &str = "
-            SELECT pg_catalog.set_config(name, value, false)
-            FROM (VALUES ('transaction_timeout', '0'), ('idle_session_timeout', '0'), ('lock_timeout', '0'),
-                         ('idle_in_transaction_session_timeout', '0'), ('default_transaction_read_only', 'off'),
-                         ('default_transaction_isolation', 'read committed')) AS setting (name, value)
-            WHERE pg_catalog.current_setting(name, true) IS NOT NULL";
-        self.execute_batch(UNDO).await
+        let undo = |further: &str| {
+            format!(
+                "SELECT pg_catalog.set_config(name, value, false)
+                 FROM (VALUES ('transaction_timeout', '0'), ('idle_session_timeout', '0'), ('lock_timeout', '0'),
+                              ('idle_in_transaction_session_timeout', '0'), ('default_transaction_read_only', 'off'),
+                              ('default_transaction_isolation', 'read committed'){further}) AS setting (name, value)
+                 WHERE pg_catalog.current_setting(name, true) IS NOT NULL"
+            )
+        };
+        if client_check::may_be_supported() {
+            let with_check = undo(&format!(", ('{}', '{}')", client_check::SETTING, client_check::INTERVAL));
+            match self.execute_batch(&with_check).await {
+                Err(error) if client_check::note_rejection(&error) => {}
+                result => return result,
+            }
+        }
+        self.execute_batch(&undo("")).await
+    }
+
+    /// Unstable. Lets a stateless session's transactions run to their end even if this process dies. A poller's do so,
+    /// because they may delete outbox rows.
+    #[doc(hidden)]
+    pub fn finish_without_client(&mut self) {
+        if self.is_stateless() {
+            self.local_settings = Some(pooled::local_settings(self.statement_timeout));
+        }
     }
 
     /// Unstable. With `target_session_attrs=read-write`, fails if `default_transaction_read_only` fences the primary or
@@ -257,6 +284,26 @@ impl Session {
         parameters: &[Parameter<'_>],
     ) -> Result<Row, Error> {
         pooled::only(self.query_prepared(statement, parameters).await?)
+    }
+
+    /// Runs a statement [for each table](crate::catalog_sql::for_each_table), and returns the rows of each one.
+    pub(crate) async fn query_for_each(
+        &self,
+        statement: &'static str,
+        tables: &[&TableName],
+    ) -> Result<Vec<Vec<Row>>, Error> {
+        let mut rows_by_table = vec![Vec::new(); tables.len()];
+        if tables.is_empty() {
+            return Ok(rows_by_table);
+        }
+        let schemas: Vec<&str> = tables.iter().map(|name| name.schema.as_str()).collect();
+        let names: Vec<&str> = tables.iter().map(|name| name.table.as_str()).collect();
+        for row in self.query_prepared(statement, &[&schemas, &names]).await? {
+            let place: i64 = field(&row, "place")?;
+            let rows = usize::try_from(place - 1).ok().and_then(|index| rows_by_table.get_mut(index));
+            rows.ok_or(Error::Unexpected { what: "the place of a table", value: place.to_string() })?.push(row);
+        }
+        Ok(rows_by_table)
     }
 
     fn prepared(&self) -> MutexGuard<'_, HashMap<&'static str, Statement>> {

@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use tokio_postgres::Row;
 use walpost_core::internal::continuity::{
     Details, FormerTable, Leaf, Moment, OutboxFacts, PublicationEntry, Records, leaves_to_inspect,
 };
 use walpost_core::table::TableName;
 
 use super::RecordStore;
-use crate::admin::inspect::{Entry, Publication, members_of};
+use crate::admin::inspect::{Entry, Publication};
+use crate::catalog_sql::{for_each_table, members_of};
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::table_name;
 use crate::client::sql::{Session, field};
-use crate::retention::leaves::{leaves, widen};
+use crate::retention::leaves::{leaves_of_each, widen};
 use crate::xid;
 
 const MOMENT: &str = "SELECT now() AS time, pg_snapshot_xmin(pg_current_snapshot())::text::int8 AS xid";
@@ -25,7 +27,7 @@ SELECT class.oid AS relation,
        (SELECT WIDENED(link.xmin) FROM pg_depend AS link, pg_attribute AS created
         WHERE link.classid = 'pg_class'::regclass AND link.objid = class.oid AND link.refclassid = 'pg_namespace'::regclass
           AND created.attrelid = class.oid AND created.attnum = -1 AND NOT link.xmin = created.xmin
-          AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = class.oid)) AS moved_xid,
+          AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = class.oid OFFSET 0)) AS moved_xid,
        (WITH RECURSIVE tree(id) AS (
             SELECT class.oid
             UNION ALL
@@ -51,15 +53,27 @@ pub async fn moment(session: &Session) -> Result<Moment, Error> {
     Ok(Moment { time: field::<ServerTime>(&row, "time")?.0, xid: field(&row, "xid")? })
 }
 
-/// Reads the facts about a table, apart from its bypasses and its configuration. This takes no lock on it.
+/// Reads the facts about each table, apart from its bypasses and its configuration. This takes no lock on them.
 pub async fn table_facts(
     session: &Session,
+    tables: &[&TableName],
+    publications: &[Publication],
+) -> Result<Vec<OutboxFacts>, Error> {
+    static QUERY: LazyLock<String> = LazyLock::new(|| for_each_table(&widen(TABLE, &["link.xmin"])));
+    let (rows, leaves) = tokio::try_join!(session.query_for_each(&QUERY, tables), leaves_of_each(session, tables))?;
+    let mut all = Vec::new();
+    for ((table, rows), leaves) in tables.iter().zip(rows).zip(leaves) {
+        all.push(facts_from(table, &rows, leaves, publications)?);
+    }
+    Ok(all)
+}
+
+fn facts_from(
     table: &TableName,
+    rows: &[Row],
+    leaves: Vec<Leaf>,
     publications: &[Publication],
 ) -> Result<OutboxFacts, Error> {
-    static QUERY: LazyLock<String> = LazyLock::new(|| widen(TABLE, &["link.xmin"]));
-    let own = async { session.query_prepared(&QUERY, &[&table.schema, &table.table]).await };
-    let (rows, leaves) = tokio::try_join!(own, leaves(session, table))?;
     let missing = OutboxFacts::missing(table.clone());
     let Some(row) = rows.first() else { return Ok(missing) };
     let relation = field(row, "relation")?;

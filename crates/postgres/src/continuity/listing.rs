@@ -1,8 +1,9 @@
 //! Begins ranges by listing the rows that no earlier range proves.
 //!
-//! This reads the outbox, so it is no part of a plan's transaction. A leaf that it does not reach has no proven new rows,
-//! and the next plan asks for it again.
+//! This reads the outbox, so it is no part of a plan's transaction. A relay stops at a deadline, and its next plan asks
+//! for the leaves that it has not listed.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -14,11 +15,13 @@ use super::apply::{RANGE_COLUMNS, has_id};
 use crate::admin::inspect;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
-use crate::client::sql::{BACKGROUND_WRITE, Session};
+use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 use crate::dlq::deferred::unlisted_entries;
 use crate::json_fields::event_id;
 use crate::objects::RelayTable;
-use crate::retention::range::{contains, hashed};
+use crate::retention::bounds::Bounds;
+use crate::retention::range::{Ranges, hashed};
+use crate::xid;
 
 /// The most rows that a range lists as unproven. The list then takes 1.6 MB.
 const MAX_LISTED: i64 = 200_000;
@@ -46,7 +49,9 @@ pub struct Lister<'a> {
     /// When the facts about the outbox were read.
     pub checked_at: Moment,
     /// No leaf is read after this time.
-    pub deadline: Instant,
+    pub deadline: Option<Instant>,
+    /// Whether the relay has had no range of this outbox before.
+    pub is_first: bool,
 }
 
 /// Rows that a new range cannot prove.
@@ -65,34 +70,98 @@ enum Incomplete {
     Discarded,
 }
 
+/// What the statements for all leaves have in common.
+#[derive(Debug)]
+struct Shared {
+    bounds: Bounds,
+    except_deferred: String,
+}
+
 impl<'a> Lister<'a> {
-    /// Begins the ranges, and returns the rows that they cannot prove.
-    pub async fn run(&self, listing: &Listing) -> Result<Vec<UnprovenRows<'a>>, Error> {
+    /// Begins the ranges, and returns the rows that they cannot prove. It calls `on_leaf` after each new range.
+    pub async fn run(&self, listing: &Listing, on_leaf: impl Fn()) -> Result<Vec<UnprovenRows<'a>>, Error> {
         if listing.is_new_period {
             self.note_empty_table().await?;
         }
-        let mut unproven = Vec::new();
         if self.records.ranges.is_none() {
-            return Ok(unproven);
+            return Ok(Vec::new());
         }
-        for leaf in self.leaves(&listing.incomplete) {
-            self.list_again(leaf).await?;
+        let fitting = self.that_may_fit(&listing.incomplete).await?;
+        let ids = [fitting.as_slice(), &listing.unlisted].concat();
+        if ids.is_empty() {
+            return Ok(Vec::new());
         }
-        let names: Vec<TableName> = self.leaves(&listing.unlisted).map(|leaf| leaf.name.clone()).collect();
+        let shared = self.read_shared(&ids).await?;
+        let unproven = self.begin_all(&self.leaves(&listing.unlisted), &shared, on_leaf).await?;
+        for leaf in self.leaves(&fitting) {
+            if self.is_late() {
+                break;
+            }
+            self.list_again(leaf, &shared).await?;
+        }
+        Ok(unproven)
+    }
+
+    /// Returns the leaves with these OIDs, the newest first. A new one is the most likely to get rows meanwhile, and
+    /// those would count as old.
+    fn leaves(&self, ids: &[u32]) -> Vec<&'a Leaf> {
+        self.outbox.leaves.iter().rev().filter(|leaf| ids.contains(&leaf.id)).collect()
+    }
+
+    fn is_late(&self) -> bool {
+        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+    }
+
+    async fn read_shared(&self, leaves: &[u32]) -> Result<Shared, Error> {
+        let bounds = match Bounds::of_leaves(self.store.session, leaves).await {
+            // A partition is locked. Without their constraints, the statements read all partitions, or fail too.
+            Err(Error::Server { .. }) => Bounds::default(),
+            bounds => bounds?,
+        };
+        Ok(Shared { bounds, except_deferred: self.except_deferred().await? })
+    }
+
+    /// Begins a range for each leaf, in one round trip each.
+    async fn begin_all(
+        &self,
+        leaves: &[&'a Leaf],
+        shared: &Shared,
+        on_leaf: impl Fn(),
+    ) -> Result<Vec<UnprovenRows<'a>>, Error> {
+        let names: Vec<TableName> = leaves.iter().map(|leaf| leaf.name.clone()).collect();
         let has_no_old_writer = await_writers(self.store.session, &names, WRITERS_LIMIT).await?;
-        for leaf in self.leaves(&listing.unlisted) {
-            let count = self.begin(leaf, has_no_old_writer).await?;
+        let mut listed = Vec::new();
+        let mut unproven = Vec::new();
+        let mut unreached = Vec::new();
+        for &leaf in leaves {
+            if self.is_late() {
+                unreached.push(leaf);
+                continue;
+            }
+            match self.list(leaf, shared, has_no_old_writer, Incomplete::Stored).await {
+                Ok(()) => listed.push(leaf),
+                // The leaf is too large or locked, or the role cannot read it.
+                Err(Error::Server { .. }) => {
+                    self.begin_without_list(&[leaf]).await?;
+                    unproven.push(UnprovenRows { leaf, count: None });
+                }
+                Err(error) => return Err(error),
+            }
+            on_leaf();
+        }
+        // A later plan would take the old rows of these leaves for ones that have missed the stream, and the rows until
+        // then for old ones. It adds a list to a range without one.
+        if self.is_first && !unreached.is_empty() {
+            self.begin_without_list(&unreached).await?;
+        }
+        let counts = self.count_listed(&listed).await?;
+        for leaf in listed {
+            let count = counts.get(&leaf.id).copied().filter(|count| *count < MAX_LISTED);
             if count != Some(0) {
                 unproven.push(UnprovenRows { leaf, count });
             }
         }
         Ok(unproven)
-    }
-
-    /// Returns the leaves with these OIDs, until the deadline has passed.
-    fn leaves(&self, ids: &[u32]) -> impl Iterator<Item = &'a Leaf> {
-        let wanted = self.outbox.leaves.iter().filter(|leaf| ids.contains(&leaf.id));
-        wanted.take_while(|_| Instant::now() < self.deadline)
     }
 
     /// Lets the period alone prove the rows of a table that was empty at its start.
@@ -105,61 +174,83 @@ impl<'a> Lister<'a> {
         self.write(&format!("{update} AND since_xid = {}", self.period.since_xid)).await
     }
 
-    /// Begins a range now. Returns the number of its unproven rows if it is known.
-    async fn begin(&self, leaf: &Leaf, has_no_old_writer: bool) -> Result<Option<i64>, Error> {
-        match self.list(leaf, has_no_old_writer, Incomplete::Stored).await {
-            Ok(()) => self.count_listed(leaf).await,
-            // The leaf is too large or locked, or the role cannot read it.
-            Err(Error::Server { .. }) => self.begin_without_list(leaf).await.map(|()| None),
-            Err(error) => Err(error),
+    /// Returns those of some leaves that the role can read, and that seem small enough for a complete list.
+    async fn that_may_fit(&self, leaves: &[u32]) -> Result<Vec<u32>, Error> {
+        // After a reset, the statistics count no rows until a vacuum. The planner's estimate survives that.
+        const QUERY: &str = "
+            SELECT id FROM unnest($1::oid[]) AS id
+            WHERE has_table_privilege($2::oid, 'SELECT')
+              AND CASE WHEN pg_stat_get_live_tuples(id) > 0 OR pg_stat_get_tuples_deleted(id) > 0
+                       THEN pg_stat_get_live_tuples(id)
+                       ELSE (SELECT reltuples::int8 FROM pg_class WHERE oid = id) END < $3";
+        if leaves.is_empty() {
+            return Ok(Vec::new());
         }
+        self.store.session.query_values(QUERY, &[&leaves, &self.outbox.relation, &MAX_LISTED]).await
     }
 
     /// Begins a range with a complete list, if the rows that prevented one are gone. Without a time column, an
     /// incomplete range proves nothing after a restart of the server or a wraparound.
-    async fn list_again(&self, leaf: &Leaf) -> Result<(), Error> {
-        let session = self.store.session;
-        let query = "SELECT pg_stat_get_live_tuples($1) < $3 AND has_table_privilege($2::oid, 'SELECT')";
-        let may_fit: bool = session.query_value(query, &[&leaf.id, &self.outbox.relation, &MAX_LISTED]).await?;
-        if !may_fit || !await_writers(session, std::slice::from_ref(&leaf.name), WRITERS_LIMIT).await? {
+    async fn list_again(&self, leaf: &Leaf, shared: &Shared) -> Result<(), Error> {
+        if !await_writers(self.store.session, std::slice::from_ref(&leaf.name), WRITERS_LIMIT).await? {
             return Ok(());
         }
-        match self.list(leaf, true, Incomplete::Discarded).await {
+        match self.list(leaf, shared, true, Incomplete::Discarded).await {
             Err(Error::Server { .. }) => Ok(()),
             result => result,
         }
     }
 
-    async fn list(&self, leaf: &Leaf, has_no_old_writer: bool, incomplete: Incomplete) -> Result<(), Error> {
+    /// Lists the unproven rows of a leaf, and stores a range with that list.
+    ///
+    /// A complete list has every row that is older than both the running transactions and the earlier ranges, unless a
+    /// deferred row was taken off it. The range then starts there, so that no later read needs the list for those rows.
+    async fn list(
+        &self,
+        leaf: &Leaf,
+        shared: &Shared,
+        has_no_old_writer: bool,
+        incomplete: Incomplete,
+    ) -> Result<(), Error> {
         let stores_any = incomplete == Incomplete::Stored;
         let id = event_id(self.id_column);
-        let mut earlier = self.records.ranges_in_scope(self.outbox);
-        earlier.retain(|range| range.is_of(leaf) && range.is_complete);
-        let is_proven: String = earlier.iter().map(|range| format!(" OR ({})", contains(range, &id, false))).collect();
-        let replaced: Vec<i64> = earlier.iter().filter_map(|range| range.id).collect();
+        let mut earlier = Ranges::default();
+        let mut replaced = Vec::new();
+        let mut earliest_xid = i64::MAX;
+        for range in self.records.ranges_in_scope(self.outbox) {
+            if range.is_of(leaf) && range.is_complete {
+                earlier.add(&range, false, None);
+                replaced.extend(range.id);
+                earliest_xid = earliest_xid.min(range.from_xid);
+            }
+        }
         let statements = format!(
             "SET LOCAL statement_timeout = '{LIST_TIMEOUT}'; SET LOCAL row_security = off;
-             LOCK TABLE {outbox} IN ACCESS SHARE MODE;
+             LOCK TABLE ONLY {outbox} IN ACCESS SHARE MODE;
              WITH listed AS (
-                 SELECT {hash} AS hash FROM {outbox} AS o
-                 WHERE o.tableoid = {leaf} AND {bounds} AND NOT (false{is_proven}) LIMIT {MAX_LISTED}
+                 SELECT {hash} AS hash FROM {outbox} AS o WHERE {is_in_leaf} AND NOT ({is_proven}) LIMIT {MAX_LISTED}
              ), unproven AS (
-                 SELECT ARRAY(TABLE listed {except_deferred}) AS ids, count(*) < {MAX_LISTED} AND {has_no_old_writer} AS is_all
+                 SELECT ARRAY(TABLE listed {except_deferred}) AS ids, count(*) AS row_count,
+                        count(*) < {MAX_LISTED} AND {has_no_old_writer} AS is_all
                  FROM listed
              ), replaced AS (
                  DELETE FROM walpost.coverage_range WHERE {is_replaced} AND (SELECT is_all FROM unproven)
              )
              INSERT INTO walpost.coverage_range ({RANGE_COLUMNS})
-             SELECT {key}, CASE WHEN is_all THEN 0 ELSE pg_current_xact_id()::text::int8 END, {checked_xid},
-                    clock_timestamp(), ids, is_all, false
+             SELECT {key},
+                    CASE WHEN NOT is_all THEN pg_current_xact_id()::text::int8
+                         WHEN row_count > 0 AND row_count = cardinality(ids) THEN least({oldest_running}, {earliest_xid})
+                         ELSE 0 END,
+                    {checked_xid}, clock_timestamp(), ids, is_all, false
              FROM unproven WHERE is_all OR {stores_any}",
             outbox = quote_table(&self.outbox.table),
             hash = hashed(&id),
-            except_deferred = self.except_deferred().await?,
-            leaf = leaf.id,
-            bounds = self.bounds(leaf).await?,
+            is_in_leaf = shared.bounds.select(&[leaf.id]),
+            is_proven = earlier.contain_row(&id),
+            except_deferred = shared.except_deferred,
             is_replaced = has_id(&replaced),
             key = self.key(leaf),
+            oldest_running = xid::OLDEST_RUNNING,
             checked_xid = self.checked_at.xid,
         );
         self.write(&statements).await
@@ -175,29 +266,32 @@ impl<'a> Lister<'a> {
         Ok(format!("EXCEPT ALL SELECT {} FROM {entries}", hashed("event_id")))
     }
 
-    async fn begin_without_list(&self, leaf: &Leaf) -> Result<(), Error> {
-        let insert = format!(
-            "INSERT INTO walpost.coverage_range ({RANGE_COLUMNS})
-             VALUES ({}, pg_current_xact_id()::text::int8, {}, clock_timestamp(), '{{}}', false, false)",
-            self.key(leaf),
-            self.checked_at.xid
-        );
-        self.write(&insert).await
+    async fn begin_without_list(&self, leaves: &[&Leaf]) -> Result<(), Error> {
+        let mut ranges = Vec::new();
+        for leaf in leaves {
+            ranges.push(format!(
+                "({}, pg_current_xact_id()::text::int8, {}, clock_timestamp(), '{{}}', false, false)",
+                self.key(leaf),
+                self.checked_at.xid
+            ));
+        }
+        self.write(&format!("INSERT INTO walpost.coverage_range ({RANGE_COLUMNS}) VALUES {}", ranges.join(", "))).await
     }
 
-    /// Returns the condition by which the server skips the other partitions. The role may have a privilege only on the
-    /// outbox itself, so it cannot read the leaf directly.
-    async fn bounds(&self, leaf: &Leaf) -> Result<String, Error> {
-        let query = "SELECT coalesce(pg_get_partition_constraintdef($1), 'true')";
-        let bounds: String = self.store.session.query_value(query, &[&leaf.id]).await?;
-        Ok(format!("({bounds})"))
-    }
-
-    async fn count_listed(&self, leaf: &Leaf) -> Result<Option<i64>, Error> {
-        let query = "SELECT cardinality(unproven_ids)::int8 FROM walpost.coverage_range
-                     WHERE (relay, leaf) = ($1, $2) ORDER BY id DESC LIMIT 1";
-        let count: i64 = self.store.session.query_value(query, &[&self.store.relay, &leaf.id]).await?;
-        Ok(Some(count).filter(|count| *count < MAX_LISTED))
+    /// Returns the length of the newest list of each leaf.
+    async fn count_listed(&self, leaves: &[&Leaf]) -> Result<BTreeMap<u32, i64>, Error> {
+        const QUERY: &str = "
+            SELECT leaf, cardinality(unproven_ids)::int8 AS count FROM walpost.coverage_range
+            WHERE id IN (SELECT max(id) FROM walpost.coverage_range WHERE relay = $1 AND leaf = ANY ($2) GROUP BY leaf)";
+        let mut counts = BTreeMap::new();
+        if leaves.is_empty() {
+            return Ok(counts);
+        }
+        let ids: Vec<u32> = leaves.iter().map(|leaf| leaf.id).collect();
+        for row in self.store.session.query(QUERY, &[&self.store.relay, &ids]).await? {
+            counts.insert(field(&row, "leaf")?, field(&row, "count")?);
+        }
+        Ok(counts)
     }
 
     fn key(&self, leaf: &Leaf) -> String {

@@ -9,7 +9,7 @@ use super::PolledTable;
 use super::sql::{Sql, array};
 use crate::client::error::Error;
 use crate::client::long_reads;
-use crate::client::sql::{Results, Session, field};
+use crate::client::sql::{FINISH_WITHOUT_CLIENT, Results, Session, field};
 use crate::history::deletes::DeleteRecorder;
 use crate::retention::Removed;
 
@@ -165,7 +165,8 @@ impl Pruning<'_> {
             "DELETE FROM {table} WHERE {is_unchanged} AND {id} = ANY (ARRAY(
                  SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED))"
         ));
-        let statements = format!("SET LOCAL lock_timeout = '1s'; {prepare_triggers}; {delete}; COMMIT");
+        let statements =
+            format!("{FINISH_WITHOUT_CLIENT}; SET LOCAL lock_timeout = '1s'; {prepare_triggers}; {delete}; COMMIT");
         self.session.text_row(&statements).await?.number(0)
     }
 }

@@ -16,7 +16,7 @@ use crate::admin::inspect::Table;
 use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
-use crate::client::sql::{Session, TextRow};
+use crate::client::sql::{FINISH_WITHOUT_CLIENT, Session, TextRow};
 use crate::json_fields;
 use crate::sample::EARLIEST_REAL_TIME;
 
@@ -220,7 +220,7 @@ impl Sql {
     /// Runs a statement that changes rows. While it waits for a lock, it releases its own locks every second, so that the
     /// application does not wait for them.
     pub(super) async fn change_rows(&self, session: &Session, statement: &str) -> Result<Vec<TextRow>, Error> {
-        let statements = self.changing(session, statement, LONG_WAIT);
+        let statements = format!("{FINISH_WITHOUT_CLIENT}; {}", self.changing(session, statement, LONG_WAIT));
         for _ in 1..LOCK_ATTEMPTS {
             match session.text_rows(&statements).await {
                 Err(error) if error.sqlstate() == Some(LOCK_NOT_AVAILABLE) => {

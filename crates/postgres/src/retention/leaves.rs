@@ -4,9 +4,11 @@
 
 use std::sync::LazyLock;
 
+use tokio_postgres::Row;
 use walpost_core::internal::continuity::Leaf;
 use walpost_core::table::TableName;
 
+use crate::catalog_sql::for_each_table;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field, table_name};
 use crate::xid;
@@ -18,13 +20,15 @@ use crate::xid;
 // (`swap_toast_by_content` in cluster.c). The original TOAST table is therefore older than the table's current file.
 // All of them update the TOAST table's row in pg_class, which GRANT and most other changes of the table do not.
 // A table that a publication lists by name cannot be made unlogged.
+//
+// Each lookup is a subquery with OFFSET or LIMIT, because the planner would otherwise read whole catalogs for a join.
 const LEAVES: &str = "
 WITH RECURSIVE tree(oid) AS (
     SELECT c.oid FROM pg_class c
     WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text::name) AND c.relname = $2::text::name
     UNION ALL
-    SELECT c.oid FROM tree JOIN pg_inherits i ON i.inhparent = tree.oid
-    JOIN pg_class c ON c.oid = i.inhrelid AND c.relispartition
+    SELECT child.inhrelid FROM tree, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = tree.oid OFFSET 0) AS child
+    WHERE (SELECT relispartition FROM pg_class WHERE oid = child.inhrelid)
 ), link(leaf, parent, writer, is_attached) AS (
     SELECT oid, oid, NULL::xid, false FROM tree
     UNION ALL
@@ -32,13 +36,14 @@ WITH RECURSIVE tree(oid) AS (
            NOT EXISTS (SELECT FROM pg_attribute sys JOIN pg_attribute own USING (attrelid)
                        WHERE attrelid = i.inhrelid AND sys.attnum = -1 AND own.attnum > 0
                          AND own.xmin = sys.xmin AND own.cmin = sys.cmin)
-    FROM link JOIN pg_inherits i ON i.inhrelid = link.parent
+    FROM link, LATERAL (SELECT xmin, inhrelid, inhparent FROM pg_inherits WHERE inhrelid = link.parent OFFSET 0) AS i
 ), links AS (
     SELECT leaf, coalesce(string_agg(writer::text, ' ' ORDER BY parent), '') AS writers,
            max(WIDENED(writer)) FILTER (WHERE is_attached) AS attached_xid
     FROM link GROUP BY leaf
 )
-SELECT c.oid, n.nspname::text AS schema, c.relname::text AS name, c.relfilenode AS file,
+SELECT c.oid, (SELECT nspname::text FROM pg_namespace WHERE oid = c.relnamespace) AS schema,
+       c.relname::text AS name, c.relfilenode AS file,
        created.xmin::text::int8 AS created_by, WIDENED(created.xmin) AS created_xid,
        CASE WHEN c.relfilenode <> c.oid THEN WIDENED(refiler) END AS refiled_xid,
        links.writers AS links, links.attached_xid,
@@ -46,13 +51,13 @@ SELECT c.oid, n.nspname::text AS schema, c.relname::text AS name, c.relfilenode 
        CASE WHEN c.relfilenode <> c.oid
              AND NOT (rewriter = created.xmin AND c.reltoastrelid BETWEEN 1 AND c.relfilenode)
             THEN WIDENED(rewriter) END AS rewritten_xid
-FROM links JOIN pg_class c ON c.oid = links.leaf AND c.relkind = 'r'
-JOIN pg_namespace n ON n.oid = c.relnamespace
-JOIN pg_attribute created ON created.attrelid = c.oid AND created.attnum = -1
-LEFT JOIN pg_attribute toast ON toast.attrelid = c.reltoastrelid AND toast.attnum = -1,
+FROM links
+CROSS JOIN LATERAL (SELECT xmin, * FROM pg_class WHERE oid = links.leaf AND relkind = 'r' LIMIT 1) AS c
+CROSS JOIN LATERAL (SELECT xmin FROM pg_attribute WHERE attrelid = c.oid AND attnum = -1 LIMIT 1) AS created
+LEFT JOIN LATERAL (SELECT xmin FROM pg_attribute WHERE attrelid = c.reltoastrelid AND attnum = -1 LIMIT 1) AS toast ON true,
 LATERAL (SELECT coalesce(toast.xmin, c.xmin) AS rewriter,
                 coalesce((SELECT xmin FROM pg_class WHERE oid = c.reltoastrelid), c.xmin) AS refiler,
-                EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid) AS is_listed) AS derived
+                EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid OFFSET 0) AS is_listed) AS derived
 ORDER BY c.oid";
 
 const MATCHING_FILES: &str = "
@@ -72,26 +77,35 @@ FROM tree JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relpersistence
 /// # Errors
 /// The session has ended.
 pub async fn leaves(session: &Session, outbox: &TableName) -> Result<Vec<Leaf>, Error> {
+    Ok(leaves_of_each(session, &[outbox]).await?.pop().unwrap_or_default())
+}
+
+/// Like [`leaves`], for several outboxes in one statement.
+pub async fn leaves_of_each(session: &Session, outboxes: &[&TableName]) -> Result<Vec<Vec<Leaf>>, Error> {
     static QUERY: LazyLock<String> =
-        LazyLock::new(|| widen(LEAVES, &["writer", "created.xmin", "refiler", "rewriter"]));
-    let mut leaves = Vec::new();
-    for row in session.query_prepared(&QUERY, &[&outbox.schema, &outbox.table]).await? {
-        leaves.push(Leaf {
-            id: field(&row, "oid")?,
-            file: field(&row, "file")?,
-            refiled_xid: field(&row, "refiled_xid")?,
-            name: table_name(&row, "schema", "name")?,
-            created_by: field(&row, "created_by")?,
-            created_xid: field(&row, "created_xid")?,
-            links: field(&row, "links")?,
-            attached_xid: field(&row, "attached_xid")?,
-            storage: field(&row, "storage")?,
-            rewritten_xid: field(&row, "rewritten_xid")?,
-            is_listed: field(&row, "is_listed")?,
-            awaits_reconnect: false,
-        });
+        LazyLock::new(|| for_each_table(&widen(LEAVES, &["writer", "created.xmin", "refiler", "rewriter"])));
+    let mut all = Vec::new();
+    for rows in session.query_for_each(&QUERY, outboxes).await? {
+        all.push(rows.iter().map(leaf).collect::<Result<_, _>>()?);
     }
-    Ok(leaves)
+    Ok(all)
+}
+
+fn leaf(row: &Row) -> Result<Leaf, Error> {
+    Ok(Leaf {
+        id: field(row, "oid")?,
+        file: field(row, "file")?,
+        refiled_xid: field(row, "refiled_xid")?,
+        name: table_name(row, "schema", "name")?,
+        created_by: field(row, "created_by")?,
+        created_xid: field(row, "created_xid")?,
+        links: field(row, "links")?,
+        attached_xid: field(row, "attached_xid")?,
+        storage: field(row, "storage")?,
+        rewritten_xid: field(row, "rewritten_xid")?,
+        is_listed: field(row, "is_listed")?,
+        awaits_reconnect: false,
+    })
 }
 
 /// Returns the `relfilenode` of each logged table that matches a `table_pattern`, or of its partitions. It takes one

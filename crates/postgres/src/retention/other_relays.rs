@@ -6,10 +6,10 @@ use walpost_core::table::TableName;
 use walpost_core::wal::startup::ServerState;
 
 use super::event_id;
-use super::range::contains;
+use super::range::Ranges;
 use super::stored_ranges::stored_ranges;
 use crate::admin::inspect;
-use crate::catalog_sql::published_tables;
+use crate::catalog_sql::published_among;
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
@@ -85,21 +85,15 @@ pub async fn other_relays(
 /// A relay's horizon also passes the rows that it has skipped, for example while its publication was interrupted. Only
 /// its ranges show those.
 async fn has_not_missed(session: &Session, relay: &str, table: &Table, id_column: &str) -> Result<String, Error> {
-    let Some(ranges) = stored_ranges(session, relay).await? else { return Ok("true".to_owned()) };
-    let id = event_id(id_column);
-    // Most partitions have the same condition.
-    let mut leaves_by_condition: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for range in ranges.iter().filter(|range| range.outbox == table.id) {
-        leaves_by_condition.entry(contains(range, &id, false)).or_default().push(range.leaf.to_string());
+    let mut ranges = Ranges::default();
+    for range in stored_ranges(session, relay).await?.iter().flatten().filter(|range| range.outbox == table.id) {
+        ranges.add(range, false, None);
     }
-    if leaves_by_condition.is_empty() {
+    if ranges.is_empty() {
         return Ok("true".to_owned());
     }
-    let mut sql = format!("{} < {}", xid::of_row(), Statistics::read(session, relay).await?.first_xid);
-    for (condition, leaves) in leaves_by_condition {
-        sql.push_str(&format!(" OR (o.tableoid = ANY ('{{{}}}') AND {condition})", leaves.join(",")));
-    }
-    Ok(sql)
+    let first_xid = Statistics::read(session, relay).await?.first_xid;
+    Ok(format!("{} < {first_xid} OR {}", xid::of_row(), ranges.contain_row(&event_id(id_column))))
 }
 
 async fn released_xid(
@@ -167,7 +161,7 @@ pub async fn is_in_a_publication(session: &Session, table: &TableName) -> Result
         "SELECT EXISTS (SELECT FROM pg_publication AS p, LATERAL ({}) AS published
                         JOIN pg_class ON pg_class.oid = relid JOIN pg_namespace ON pg_namespace.oid = relnamespace
                         WHERE (nspname::text, relname::text) = ($1, $2))",
-        published_tables("true")
+        published_among("ARRAY[$2::text]")
     );
     session.query_value(&query, &[&table.schema, &table.table]).await
 }

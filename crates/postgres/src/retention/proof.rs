@@ -18,14 +18,13 @@
 //! session reports its updates late, so a prune of such a table first waits for the open transactions of the database,
 //! and then for up to 11 seconds.
 
-use std::collections::BTreeMap;
 use std::ops;
 
 use walpost_core::internal::continuity::{OutboxFacts, Period, Range, Records};
 use walpost_core::internal::rows::Reason;
 
 use super::event_id;
-use super::range::contains;
+use super::range::Ranges;
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::Session;
@@ -39,6 +38,8 @@ use crate::xid;
 pub struct Proof {
     /// The condition that a range has the row `o`.
     is_covered: Option<String>,
+    /// The groups of leaves that a read of the whole outbox must take one at a time.
+    parts: Vec<Vec<u32>>,
     /// The transactions that may have made an excluded row pass the filter.
     pub suspects: Option<ops::Range<i64>>,
 }
@@ -88,31 +89,26 @@ impl Proof {
         id_column: &str,
         zone: Option<&str>,
     ) -> Result<Self, Error> {
-        let id = event_id(id_column);
-        // Most partitions have the same condition.
-        let mut leaves_by_condition: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut ranges = Ranges::default();
         for leaf in &outbox.leaves {
             let derived = period.and_then(|period| Range::derive(outbox, leaf, period, stored));
             for range in stored.iter().filter(|range| range.is_of(leaf)).chain(&derived) {
                 let is_open = period.is_some_and(|period| range.is_open(leaf, period));
-                let mut condition = contains(range, &id, is_open);
+                let mut is_new_row = None;
                 if !range.is_complete {
-                    condition = format!("{condition} AND {}", is_not_an_old_row(session, range, table, zone).await?);
+                    is_new_row = Some(is_not_an_old_row(session, range, table, zone).await?);
                 }
-                leaves_by_condition.entry(condition).or_default().push(leaf.id.to_string());
+                ranges.add(range, is_open, is_new_row);
             }
         }
-        let mut sql = "false".to_owned();
-        for (condition, leaves) in leaves_by_condition {
-            sql.push_str(&format!(" OR (o.tableoid = ANY ('{{{}}}') AND {condition})", leaves.join(",")));
-        }
-        Ok(Self { is_covered: Some(sql), suspects: None })
+        let is_covered = ranges.contain_row(&event_id(id_column));
+        Ok(Self { is_covered: Some(is_covered), parts: ranges.parts(), suspects: None })
     }
 
     /// Returns a proof that takes an operator's word for every row whose transaction the relay has passed.
     #[must_use]
     pub fn waived() -> Self {
-        Self { is_covered: Some("true".to_owned()), suspects: None }
+        Self { is_covered: Some("true".to_owned()), ..Self::default() }
     }
 
     /// Returns the condition that no range has the row `o`.
@@ -125,6 +121,7 @@ impl Proof {
     pub fn state(&self, confirmed: Confirmed) -> StateSql {
         let transaction = xid::of_row();
         let mut state = StateSql::all(Reason::Settled);
+        state.parts.clone_from(&self.parts);
         if let Some(ops::Range { start, end }) = self.suspects.as_ref().filter(|suspects| !suspects.is_empty()) {
             state = state.except(format!("{transaction} >= {start} AND {transaction} < {end}"), Reason::FilterUnproven);
         }

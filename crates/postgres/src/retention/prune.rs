@@ -1,11 +1,13 @@
 //! Counts and removes the expired rows of one outbox that are proven to be published.
 
 pub(crate) mod batch;
+pub(crate) mod expired;
 
 use walpost_core::internal::continuity::{self, OutboxFacts};
 use walpost_core::internal::rows::{Facts, Reason, State};
 use walpost_core::time::Timestamp;
 
+use super::bounds::Bounds;
 use super::coverage::Period;
 use super::event_id;
 use super::leaves::leaves;
@@ -91,6 +93,8 @@ pub struct Pruner<'a> {
     is_expired: String,
     state: String,
     is_released: String,
+    /// The groups of leaves that need a statement each.
+    parts: Vec<Vec<u32>>,
     side_effects: Option<SideEffects>,
 }
 
@@ -121,14 +125,24 @@ impl<'a> Pruner<'a> {
     /// # Errors
     /// The table cannot be read.
     pub async fn tally(&self, partition: Option<&Partition>) -> Result<Tally, Error> {
+        let selections = match partition {
+            Some(_) => vec![self.within(partition)],
+            None => Bounds::read_and_split(self.session, &self.parts).await?,
+        };
+        let mut tally = Tally::default();
+        for selection in selections {
+            self.add_to_tally(&selection, &mut tally).await?;
+        }
+        Ok(tally)
+    }
+
+    async fn add_to_tally(&self, selection: &str, tally: &mut Tally) -> Result<(), Error> {
         let Self { target, id, is_expired, state, is_released, .. } = self;
         let count = format!(
             "SELECT {state} AS reason, walpost_open_id IS NOT NULL AS is_open, {is_released} AS is_released, count(*) \
              FROM {target} LEFT JOIN unnest($1::text[]) AS walpost_open_id ON walpost_open_id = {id} \
-             WHERE {is_expired} AND {} GROUP BY 1, 2, 3",
-            self.within(partition)
+             WHERE {is_expired} AND {selection} GROUP BY 1, 2, 3"
         );
-        let mut tally = Tally::default();
         for row in self.session.query(&count, &[&self.criteria.dead_letters]).await? {
             let in_table = Reason::of_number(field::<i32>(&row, "reason")?.into()).unwrap_or(Reason::NotFollowed);
             let in_dlq = field::<bool>(&row, "is_open")?.then_some(Reason::Failed);
@@ -146,7 +160,7 @@ impl<'a> Pruner<'a> {
                 tally.filter_unproven += count;
             }
         }
-        Ok(tally)
+        Ok(())
     }
 
     /// Returns the rows of a partition as JSON.
@@ -173,9 +187,14 @@ impl<'a> Pruner<'a> {
     /// # Errors
     /// The table cannot be read.
     pub async fn find(&self) -> Result<(), Error> {
+        self.find_among("true").await
+    }
+
+    async fn find_among(&self, selection: &str) -> Result<(), Error> {
         let Self { target, id, .. } = self;
         let find = format!(
-            "DECLARE expired NO SCROLL CURSOR WITH HOLD FOR SELECT o.ctid::text, {id} FROM {target} WHERE {} \
+            "DECLARE expired NO SCROLL CURSOR WITH HOLD FOR \
+             SELECT o.ctid::text AS place, {id} AS id, o.tableoid AS leaf FROM {target} WHERE {selection} AND {} \
              AND NOT EXISTS (SELECT FROM unnest($1::text[]) AS walpost_open_id WHERE walpost_open_id = {id})",
             self.is_prunable()
         );
@@ -244,13 +263,20 @@ pub fn pruner<'a>(
     for OtherRelay { released_xid, has_not_missed, .. } in others {
         is_released.push_str(&format!(" AND {} < {released_xid} AND ({has_not_missed})", xid::of_row()));
     }
+    let parts = state.parts.clone();
+    let mut state = state.filtered(table.filter.as_deref()).number();
+    // The server plans a subquery once, and an expression for each partition.
+    if table.is_partitioned {
+        state = format!("(SELECT {state})");
+    }
     Pruner {
         session,
         table,
         target: format!("{only}{} AS o", quote_table(&table.name)),
         id: event_id(&criteria.id_column),
         is_expired: criteria.cutoff.map_or("true".to_owned(), |cutoff| table.time.compared("<", cutoff)),
-        state: state.filtered(table.filter.as_deref()).number(),
+        parts,
+        state,
         is_released,
         side_effects: side_effects.cloned(),
         criteria,

@@ -2,7 +2,7 @@
 
 use walpost_core::table::TableName;
 
-use super::leaves::leaves;
+use super::leaves::leaves_of_each;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field};
@@ -27,8 +27,8 @@ impl SideEffects {
     /// The session has ended.
     pub async fn watch(session: &Session, outboxes: &[TableName]) -> Result<Self, Error> {
         let mut tables = std::collections::BTreeSet::<u32>::new();
-        for outbox in outboxes {
-            tables.extend(leaves(session, outbox).await?.iter().map(|leaf| leaf.id));
+        for leaves in leaves_of_each(session, &Vec::from_iter(outboxes)).await? {
+            tables.extend(leaves.iter().map(|leaf| leaf.id));
         }
         if RelayTable::CoverageRange.is_usable(session).await? {
             for row in session.query("SELECT DISTINCT leaf FROM walpost.coverage_range", &[]).await? {

@@ -1,5 +1,7 @@
 //! Reads the ranges in `walpost.coverage_range`, and deletes those of a pruned partition.
 
+use std::sync::LazyLock;
+
 use tokio_postgres::Row;
 use walpost_core::internal::continuity::Range;
 
@@ -10,17 +12,33 @@ use crate::objects::RelayTable;
 
 const FORMAT_VERSION: i32 = 1;
 
-const RANGES: &str = "
-SELECT id, outbox, scope, leaf, created_by, period_xid, links, storage, from_xid, until_xid, began_at, is_complete,
-       is_migrated, unproven_ids <> '{}' AS has_list
-FROM walpost.coverage_range WHERE (relay, format_version) = ($1, $2) ORDER BY id";
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
+
+/// An empty array takes at most 16 bytes. Unlike any function for arrays, `pg_column_size` does not read a list.
+static RANGES: LazyLock<String> = LazyLock::new(|| ranges_sql("greatest(pg_column_size(unproven_ids) - 16, 0)"));
+
+/// For a hardened server that denies that function.
+static RANGES_BY_READING: LazyLock<String> = LazyLock::new(|| ranges_sql("cardinality(unproven_ids) * 8"));
+
+fn ranges_sql(list_bytes: &str) -> String {
+    format!(
+        "SELECT id, outbox, scope, leaf, created_by, period_xid, links, storage, from_xid, until_xid, began_at,
+                is_complete, is_migrated, {list_bytes} AS list_bytes
+         FROM walpost.coverage_range WHERE (relay, format_version) = ($1, $2) ORDER BY id"
+    )
+}
 
 /// Returns a relay's ranges, unless the role cannot use their table.
 pub async fn stored_ranges(session: &Session, relay: &str) -> Result<Option<Vec<Range>>, Error> {
     if !RelayTable::CoverageRange.is_usable(session).await? {
         return Ok(None);
     }
-    let rows = session.query_prepared(RANGES, &[&relay, &FORMAT_VERSION]).await?;
+    let rows = match session.query_prepared(&RANGES, &[&relay, &FORMAT_VERSION]).await {
+        Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => {
+            session.query_prepared(&RANGES_BY_READING, &[&relay, &FORMAT_VERSION]).await?
+        }
+        rows => rows?,
+    };
     rows.iter().map(range).collect::<Result<_, _>>().map(Some)
 }
 
@@ -45,7 +63,7 @@ fn range(row: &Row) -> Result<Range, Error> {
         from_xid: field(row, "from_xid")?,
         until_xid: field(row, "until_xid")?,
         began_at: field::<ServerTime>(row, "began_at")?.0,
-        has_list: field(row, "has_list")?,
+        list_bytes: field(row, "list_bytes")?,
         is_complete: field(row, "is_complete")?,
         is_migrated: field(row, "is_migrated")?,
     })

@@ -7,12 +7,14 @@ use walpost_core::time::Timestamp;
 use super::local_time::{earliest_from, latest_until};
 use super::reader;
 use super::row_reader::{RowReader, StoredRows};
+use super::search::Comparison;
 use super::writers::Writers;
 use super::{Table, Time, encoded, micros};
 use crate::client::error::{Error, Phase};
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{Session, field};
 use crate::json_fields::{self, event_id};
+use crate::retention::bounds::Bounds;
 use crate::row_state::StateSql;
 use crate::xid;
 
@@ -145,32 +147,30 @@ impl RowQuery {
                 SELECT FROM pg_index WHERE indrelid = attrelid AND indkey[0] = attnum AND indisvalid AND indpred IS NULL
             ) AS is_indexed
             FROM pg_attribute WHERE attrelid = $1 AND attname::text = $2";
-        let expression = json_fields::expression("o.", path);
-        let literal = quote_literal(value);
         let columns = match json_fields::is_column(path) {
             true => session.query_prepared(COLUMN, &[&self.table.id, &path]).await?,
             false => Vec::new(),
         };
+        let mut comparison = Comparison::AsText;
+        let mut is_indexed = false;
         if let Some(column) = columns.first() {
-            // An index needs a comparison in the column's own type.
-            let type_name: &str = field(column, "type_name")?;
-            let probe = format!("SELECT {literal}::{type_name} = {literal}::{type_name}");
-            match session.query(&probe, &[]).await {
-                Ok(_) => {
-                    self.conditions.push(format!("{expression} = {literal}"));
-                    return field(column, "is_indexed");
-                }
-                // No value of that type has this text.
-                Err(error) if error.sqlstate().is_some_and(|state| state.starts_with("22")) => {
-                    self.conditions.push("false".to_owned());
-                    return Ok(true);
-                }
-                Err(Error::Server { .. }) => {}
-                Err(error) => return Err(error),
-            }
+            comparison = Comparison::choose(session, field(column, "type_name")?, value).await?;
+            is_indexed = field(column, "is_indexed")?;
         }
-        self.conditions.push(format!("format('%s', {expression}) = {literal}"));
-        Ok(false)
+        self.conditions.push(comparison.condition(path, value));
+        Ok(!comparison.needs_scan(is_indexed))
+    }
+
+    /// Returns queries that together select the same rows. There are several if the proof of the rows' states would take
+    /// too much of the server's memory in one statement.
+    pub async fn split(&self, session: &Session) -> Result<Vec<Self>, Error> {
+        let mut queries = Vec::new();
+        for part in Bounds::read_and_split(session, &self.state.parts).await? {
+            let mut query = self.clone();
+            query.conditions.push(part);
+            queries.push(query);
+        }
+        Ok(queries)
     }
 
     /// Starts to read the rows, in no particular order.
@@ -178,7 +178,7 @@ impl RowQuery {
     /// # Errors
     /// The connection fails, or the role cannot read the table.
     pub async fn scan<'a>(&self, reader: &'a mut RowReader) -> Result<StoredRows<'a>, Error> {
-        self.open(reader, "").await
+        reader.start(&self.table, &self.select_once()).await
     }
 
     /// Starts to read the rows in their order.
@@ -190,7 +190,8 @@ impl RowQuery {
         keys.extend(keys.is_empty().then(xid::of_row));
         keys.extend(place_in_table());
         // Sorting by expressions keeps the planner from walking another index through the whole table.
-        self.open(reader, &format!("ORDER BY ({}) + 0", keys.join(") + 0, ("))).await
+        let order = format!("ORDER BY ({}) + 0", keys.join(") + 0, ("));
+        reader.start(&self.table, &format!("{} {order}", self.select_once())).await
     }
 
     /// Starts to read the rows, the newest first.
@@ -204,7 +205,7 @@ impl RowQuery {
         let columns = if columns.is_empty() { vec![xid::of_row()] } else { columns };
         let keys = [columns, place_in_table().to_vec()].concat().join(" DESC, ");
         let limit = limit.map_or("ALL".to_owned(), |limit| limit.to_string());
-        self.open(reader, &format!("ORDER BY {keys} DESC LIMIT {limit}")).await
+        reader.start(&self.table, &format!("{} ORDER BY {keys} DESC LIMIT {limit}", self.select())).await
     }
 
     /// Reads a few rows in one round trip, in their order.
@@ -246,13 +247,22 @@ impl RowQuery {
         Ok(rows)
     }
 
-    async fn open<'a>(&self, reader: &'a mut RowReader, suffix: &str) -> Result<StoredRows<'a>, Error> {
-        reader.start(&self.table, &format!("{} {suffix}", self.select())).await
+    fn select(&self) -> String {
+        format!("SELECT {} {}", self.fields(), self.table.source_where(self.conditions.clone()))
     }
 
-    fn select(&self) -> String {
-        let fields = [self.leading_fields(place_in_table()), self.columns()].concat().join(", ");
-        format!("SELECT {fields} {}", self.table.source_where(self.conditions.clone()))
+    /// Like [`select`](Self::select), but the server plans the fields once, and not for each partition. No index can then
+    /// supply an order.
+    fn select_once(&self) -> String {
+        if !self.table.is_partitioned {
+            return self.select();
+        }
+        let source = self.table.source_where(self.conditions.clone());
+        format!("SELECT {} FROM (SELECT o.*, o.tableoid, o.xmin, o.cmin, o.ctid {source} OFFSET 0) AS o", self.fields())
+    }
+
+    fn fields(&self) -> String {
+        [self.leading_fields(place_in_table()), self.columns()].concat().join(", ")
     }
 
     /// Returns the expressions for what [`parse`] reads before the columns.

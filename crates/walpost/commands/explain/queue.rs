@@ -1,5 +1,7 @@
 //! Finds the entries that `walpost dlq` lists for an event, in both modes.
 
+use std::collections::BTreeMap;
+
 use walpost_core::diagnostics::code;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
 use walpost_core::internal::deferral;
@@ -18,8 +20,14 @@ use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
 use crate::operations::rows::dead_letters::{DeferredKeys, reason_of};
 
+pub(super) struct Queue<'a> {
+    store: Store<'a>,
+    /// The result of [`Queue::blocker`] for each key and route, because a key can have thousands of parked rows.
+    blockers: BTreeMap<(Option<String>, Option<String>), Option<i64>>,
+}
+
 #[allow(clippy::large_enum_variant, reason = "a command has one")]
-pub(super) enum Queue<'a> {
+enum Store<'a> {
     None,
     Dlq(AnyDlqAdmin),
     Polled(&'a sql::Session, PolledTable),
@@ -47,10 +55,11 @@ impl<'a> Queue<'a> {
         settings: &Settings,
         dlq: Option<AnyDlqAdmin>,
     ) -> Result<Self, SetupError> {
-        Ok(match Polled::of(settings) {
-            Some(polled) => Self::Polled(sql, polled.open(sql, None).await?),
-            None => dlq.map_or(Self::None, Self::Dlq),
-        })
+        let store = match Polled::of(settings) {
+            Some(polled) => Store::Polled(sql, polled.open(sql, None).await?),
+            None => dlq.map_or(Store::None, Store::Dlq),
+        };
+        Ok(Self { store, blockers: BTreeMap::new() })
     }
 
     /// Returns the entries of an ID or a key, in the order of their own IDs.
@@ -73,7 +82,7 @@ impl<'a> Queue<'a> {
     }
 
     /// Adds what an entry knows, and the failed row that parks it.
-    pub(super) async fn describe(&self, entry: &Entry, answer: &mut Answer) -> Result<(), SetupError> {
+    pub(super) async fn describe(&mut self, entry: &Entry, answer: &mut Answer) -> Result<(), SetupError> {
         answer.dead_letter = Some(entry.id);
         answer.topic = entry.topic.clone().or(answer.topic.take());
         if entry.reason == Reason::Deferred
@@ -107,24 +116,30 @@ impl<'a> Queue<'a> {
     }
 
     /// Returns the first failed row of a key, and prefers one with the same route.
-    async fn blocker(&self, parked: &Entry) -> Result<Option<i64>, SetupError> {
+    async fn blocker(&mut self, parked: &Entry) -> Result<Option<i64>, SetupError> {
+        let key_and_route = (parked.key.clone(), parked.route.clone());
+        if let Some(known) = self.blockers.get(&key_and_route) {
+            return Ok(*known);
+        }
         let causes = CauseKind::ALL.iter().copied().filter(|cause| *cause != CauseKind::Parked).collect();
         let filter = Filter { key: parked.key.clone(), causes, states: State::OPEN.to_vec(), ..Filter::default() };
         let mut failed = Vec::new();
         let keep =
             |entry: Entry| failed.extend((entry.key == parked.key).then(|| (entry.route != parked.route, entry.id)));
         self.visit(&filter, keep).await?;
-        Ok(failed.into_iter().min().map(|(_, id)| id))
+        let first = failed.into_iter().min().map(|(_, id)| id);
+        self.blockers.insert(key_and_route, first);
+        Ok(first)
     }
 
     async fn visit(&self, filter: &Filter, mut visit: impl FnMut(Entry)) -> Result<(), SetupError> {
-        match self {
-            Self::None => {}
-            Self::Dlq(admin) => {
+        match &self.store {
+            Store::None => {}
+            Store::Dlq(admin) => {
                 let mut deferred = DeferredKeys::default();
                 admin.visit(filter, |listed| visit(Entry::of_dead_letter(listed, &mut deferred))).await?;
             }
-            Self::Polled(sql, table) => {
+            Store::Polled(sql, table) => {
                 for row in table.blocking_as_long_read(sql, filter).await? {
                     visit(Entry::of_polled_row(&table.outbox().table, row));
                 }

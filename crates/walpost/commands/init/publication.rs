@@ -20,7 +20,6 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::quoted;
 use crate::operations::polled::require_wal;
-use crate::operations::rows::coverage;
 use crate::operations::setup::refuse_foreign_code;
 use crate::operations::{added_outboxes, continuity, slot_copy};
 
@@ -107,8 +106,9 @@ async fn affected(
     settings: &Settings,
     change: PublicationChange,
 ) -> Result<Vec<Publication>, CommandError> {
-    let mut publications = coverage::publications(sql, settings).await?;
     let names = settings.source().publications();
+    let outboxes: Vec<&str> = settings.outboxes().iter().map(|outbox| outbox.table.table.as_str()).collect();
+    let mut publications = inspect::publications_around(sql, names, &outboxes).await?;
     if let Some(name) = names.iter().find(|name| publications.iter().all(|found| found.name != **name)) {
         return Err(refusal(
             codes::PUBLICATION_MISSING,

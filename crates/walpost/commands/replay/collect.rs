@@ -98,9 +98,11 @@ impl Collector<'_> {
                 archives.read(sql, plan, request.since(), async |row| collector.add(plan, row).await).await?;
                 continue;
             }
-            let mut rows = plan.query.scan(&mut reader).await?;
-            while let Some(row) = rows.next().await? {
-                collector.add(plan, &row).await?;
+            for query in plan.query.split(sql).await? {
+                let mut rows = query.scan(&mut reader).await?;
+                while let Some(row) = rows.next().await? {
+                    collector.add(plan, &row).await?;
+                }
             }
         }
         Ok((collector.tally, collector.spool))

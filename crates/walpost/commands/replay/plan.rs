@@ -26,8 +26,8 @@ use crate::operations::rows::tables::{self, Readable};
 use crate::operations::rows::{changes, order};
 use crate::operations::schema_check::local_time;
 use crate::operations::{backfill, history, orphaned_dlq, selection, slot_copy};
-use crate::output;
 use crate::wall_clock::wall_clock;
+use crate::{output, progress};
 
 /// A running relay confirms a published row within about a second.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(600);
@@ -81,7 +81,8 @@ pub(super) async fn outboxes(
     states.read_dead_letters().await?;
     let planner = Planner { sql, settings, request, publications, states };
     let mut plans = Vec::new();
-    for outbox in outboxes.iter() {
+    let bar = progress::start("inspecting the outboxes", Some(outboxes.len() as u64));
+    for outbox in bar.wrap_iter(outboxes.iter()) {
         match gaps.rows_of(&outbox.table) {
             _ if !request.is_of_gap => plans.push(planner.plan(outbox, None).await?),
             Some(rows) => plans.push(planner.plan(outbox, Some(rows)).await?),

@@ -115,6 +115,14 @@ impl Settings {
         self.with_outboxes(remaining.cloned().collect())
     }
 
+    /// Returns these settings for a command that reads only some tables, or none. [`all_outboxes`](Self::all_outboxes)
+    /// stays as it is.
+    pub(crate) fn reading_only(&self, is_read: impl Fn(&TableName) -> bool) -> Self {
+        let mut settings = self.clone();
+        settings.outboxes.tables = self.outboxes().iter().filter(|outbox| is_read(&outbox.table)).cloned().collect();
+        settings
+    }
+
     fn with_outboxes(&self, outboxes: Vec<OutboxSettings>) -> Self {
         Self { outboxes: OutboxList::new(outboxes), ..self.clone() }
     }

@@ -79,12 +79,10 @@ impl Continuity<'_> {
         let names = settings.source().publications();
         let paths = inspect::insert_paths(sql, &factory::subject(settings).outboxes).await?;
         let publications = coverage::publications_on(sql, names, &paths).await?;
-        let mut all = Vec::new();
-        for outbox in settings.outboxes().iter() {
-            let mut facts = proof::facts_of(sql, settings, outbox, &publications).await?;
-            let path = paths.iter().find(|path| path.outbox == outbox.table);
+        let mut all = proof::facts_of(sql, settings, settings.outboxes(), &publications).await?;
+        for facts in &mut all {
+            let path = paths.iter().find(|path| path.outbox == facts.table);
             facts.bypass = path.and_then(|path| bypass(path, &publications));
-            all.push(facts);
         }
         for pattern in settings.all_outboxes().iter().filter(|outbox| outbox.input() == Input::Pattern) {
             let entries = entries_of_patterns(sql, names).await?;
@@ -162,7 +160,7 @@ impl Continuity<'_> {
         if outbox.is_pattern {
             return entries_of_patterns(self.sql, &names).await;
         }
-        let publications = inspect::publications_of(self.sql, &names, &[&outbox.table.table]).await?;
+        let publications = inspect::publications_limited_to(self.sql, &names, &[&outbox.table.table]).await?;
         Ok(entries_of_table(&outbox.table, &publications))
     }
 

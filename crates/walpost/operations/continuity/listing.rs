@@ -11,8 +11,9 @@ use walpost_postgres::internal::continuity::{Lister, UnprovenRows, stored_period
 
 use super::{Continuity, Planned};
 use crate::operations::rows::tables;
+use crate::progress;
 
-/// How long one plan may spend on listing unproven rows, because that can delay the start of the stream.
+/// How long a relay may spend on the listings of one plan, because that can delay the start of the stream.
 const LISTING_LIMIT: Duration = Duration::from_secs(5);
 
 impl Continuity<'_> {
@@ -21,7 +22,14 @@ impl Continuity<'_> {
         if planned.plan.listings.is_empty() {
             return Ok(());
         }
-        let deadline = Instant::now() + LISTING_LIMIT;
+        let deadline = (!self.lists_all).then(|| Instant::now() + LISTING_LIMIT);
+        let leaves: usize = planned.plan.listings.iter().map(|listing| listing.unlisted.len()).sum();
+        let bar = self.lists_all.then(|| progress::start("recording the existing rows", Some(leaves as u64)));
+        let count_leaf = || {
+            if let Some(bar) = &bar {
+                bar.inc(1);
+            }
+        };
         let relay = self.settings.name();
         let (periods, ranges) = tokio::try_join!(stored_periods(self.sql, relay), stored_ranges(self.sql, relay))?;
         let records = &Records { periods, ranges, ..Records::default() };
@@ -35,9 +43,17 @@ impl Continuity<'_> {
             };
             let id_column = &tables::id_path(configured);
             let checked_at = planned.catalog.read_at;
-            let lister = Lister { store: self.store(), records, outbox, period, id_column, checked_at, deadline };
-            for rows in lister.run(listing).await? {
-                report(&planned.stored.records, outbox, listing, rows);
+            let before = &planned.stored.records;
+            let is_first = before.ranges.iter().flatten().all(|range| Some(range.outbox) != outbox.relation);
+            let store = self.store();
+            let lister = Lister { store, records, outbox, period, id_column, checked_at, deadline, is_first };
+            let unproven = lister.run(listing, count_leaf).await?;
+            // Setup reports the rows that an outbox has when the relay first follows it.
+            if is_first {
+                continue;
+            }
+            for rows in unproven {
+                report(before, outbox, listing, rows);
             }
         }
         Ok(())
@@ -45,10 +61,6 @@ impl Continuity<'_> {
 }
 
 fn report(before: &Records, outbox: &OutboxFacts, listing: &Listing, rows: UnprovenRows<'_>) {
-    // Setup reports the rows that an outbox has when the relay first follows it.
-    if before.ranges.iter().flatten().all(|range| Some(range.outbox) != outbox.relation) {
-        return;
-    }
     let has_new_scope = before.ranges_in_scope(outbox).is_empty();
     let is_explained = listing.explained.contains(&rows.leaf.id);
     let message = if has_new_scope {

@@ -110,8 +110,8 @@ impl Target {
                 }
             }
         }
-        pruner.find().await?;
-        while let Some(batch) = pruner.next_batch(settings.retention().batch_rows).await? {
+        let mut expired = pruner.expired().await?;
+        while let Some(batch) = expired.next_batch(settings.retention().batch_rows).await? {
             pruned.rows += self.delete_batch(sql, &pruner, batch, recorder).await?;
             report(pruned);
             sleep(settings.retention().pause).await;

@@ -130,10 +130,8 @@ async fn surplus_of_history(sql: &sql::Session, name: &TableName) -> Result<i64,
 
 /// Notes a reset or an update, so that the counters prove the rows that are written from now on.
 pub(crate) async fn observe(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    let mut tables = Vec::new();
-    for outbox in settings.outboxes().iter() {
-        tables.extend(repair::outbox(sql, &outbox.table).await?);
-    }
+    let names: Vec<&TableName> = settings.outboxes().iter().map(|outbox| &outbox.table).collect();
+    let tables = repair::outboxes(sql, &names).await?;
     Statistics::read(sql, settings.name()).await?.store(sql, settings.name(), &tables).await
 }
 

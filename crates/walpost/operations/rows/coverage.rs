@@ -30,7 +30,7 @@ pub(crate) async fn publications_on(
     // An outbox that is a partition may be published under the name of an ancestor.
     let tables = paths.iter().flat_map(|path| path.ancestors().iter().chain([&path.outbox]));
     let tables: BTreeSet<&str> = tables.map(|table| table.table.as_str()).collect();
-    inspect::publications_of(sql, names, &Vec::from_iter(tables)).await
+    inspect::publications_limited_to(sql, names, &Vec::from_iter(tables)).await
 }
 
 /// Returns the slot with which a period was begun.

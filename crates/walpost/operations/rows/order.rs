@@ -2,7 +2,7 @@
 
 use walpost_core::internal::rows::Sequence;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::repair::{self, TracksCommits};
+use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::stored::{Order, RowQuery};
 use walpost_postgres::snapshot::Time;
@@ -17,7 +17,7 @@ pub(crate) async fn best(
     query: &RowQuery,
 ) -> Result<Vec<Order>, PostgresError> {
     let mut order = by_columns(sql, settings, query).await?;
-    if settings.is_polling() || repair::tracks_commits(sql).await? == TracksCommits::No {
+    if settings.is_polling() || !repair::has_commit_timestamps(sql).await? {
         return Ok(order);
     }
     let writers = query.writers(sql).await?;

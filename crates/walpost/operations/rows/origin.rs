@@ -10,7 +10,7 @@ use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::{self, Horizon};
-use walpost_postgres::internal::retention::{leaves, matching_files};
+use walpost_postgres::internal::retention::{leaves_of_each, matching_files};
 use walpost_postgres::internal::{origin, publisher, sequences};
 
 use super::{changes, tables};
@@ -123,11 +123,8 @@ async fn all_files(sql: &sql::Session, settings: &Settings) -> Result<Files, Pos
 
 /// Returns the tables and partitions of all outboxes.
 async fn all_leaves(sql: &sql::Session, settings: &Settings) -> Result<Vec<Leaf>, PostgresError> {
-    let mut all = Vec::new();
-    for outbox in settings.outboxes().iter() {
-        all.extend(leaves(sql, &outbox.table).await?);
-    }
-    Ok(all)
+    let tables: Vec<_> = settings.outboxes().iter().map(|outbox| &outbox.table).collect();
+    Ok(leaves_of_each(sql, &tables).await?.concat())
 }
 
 /// Advances the sequences that a move has left behind, as far as the role may.

@@ -80,7 +80,8 @@ async fn followed(
     if let Some(bypass) = bypasses.iter().find(|bypass| bypass.is_error()) {
         return Err(CommandError::refusal(bypass).into());
     }
-    let facts = facts_of(sql, settings, outbox, publications).await?;
+    let facts = facts_of(sql, settings, std::slice::from_ref(outbox), publications).await?.pop();
+    let facts = facts.unwrap_or_else(|| OutboxFacts::missing(table.clone()));
     let (cause, remedy) = match records.period(table) {
         None if !settings.checkpoint().is_beside_the_slot() => (
             "checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot",
@@ -100,17 +101,22 @@ async fn followed(
     Err(unproven(table, cause, remedy))
 }
 
-/// Returns the facts about a configured table, apart from its bypasses.
+/// Returns the facts about each of these configured tables, apart from its bypasses.
 pub(crate) async fn facts_of(
     sql: &sql::Session,
     settings: &Settings,
-    outbox: &Outbox,
+    outboxes: &[Outbox],
     publications: &[Publication],
-) -> Result<OutboxFacts, PostgresError> {
-    // Dead letters name their rows by the ID column.
-    let id = outbox.router.source(&outbox.router.options().table_field_event_id);
+) -> Result<Vec<OutboxFacts>, PostgresError> {
+    let names: Vec<&TableName> = outboxes.iter().map(|outbox| &outbox.table).collect();
+    let mut all = table_facts(sql, &names, publications).await?;
     let sink = settings.sink_type();
-    let setup = Setup { relay: format!("{} {sink} {id}", settings.slot()), filter: tables::configured_filter(outbox) };
-    let scope = format!("{sink} {id} {}", tables::row_filter(outbox, publications).unwrap_or_default());
-    Ok(OutboxFacts { setup, scope, ..table_facts(sql, &outbox.table, publications).await? })
+    for (facts, outbox) in all.iter_mut().zip(outboxes) {
+        // Dead letters name their rows by the ID column.
+        let id = outbox.router.source(&outbox.router.options().table_field_event_id);
+        let relay = format!("{} {sink} {id}", settings.slot());
+        facts.setup = Setup { relay, filter: tables::configured_filter(outbox) };
+        facts.scope = format!("{sink} {id} {}", tables::row_filter(outbox, publications).unwrap_or_default());
+    }
+    Ok(all)
 }

@@ -194,7 +194,8 @@ impl Worker {
 
 /// Opens a session that repeats its statements.
 pub(super) async fn connect(settings: &Settings) -> Result<Session, PostgresError> {
-    let session = settings.connect(STATEMENT_TIMEOUT).await?;
+    let mut session = settings.connect(STATEMENT_TIMEOUT).await?;
+    session.finish_without_client();
     session.keep_plans().await?;
     Ok(session)
 }

@@ -7,7 +7,7 @@ use tokio_postgres::Row;
 use walpost_core::table::TableName;
 
 use super::names;
-use crate::catalog_sql::{PUBLISHED_SCHEMAS, published_tables, row_filter};
+use crate::catalog_sql::{members_of, named_tables, published_among, published_tables, row_filter, schema_member};
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_identifier};
 use crate::client::sql::{Session, field, table_name};
@@ -103,21 +103,56 @@ pub struct LateMember {
 
 const PUBLICATION_NAMES: &str = "SELECT pubname::text AS name FROM pg_publication ORDER BY 1 LIMIT 10000";
 
-/// Has a row for each publication, followed by one for each of its members and published tables. One statement sees them
-/// all at the same moment.
-///
-/// `$2` limits the tables of a publication for all tables. `$3` names the tables whose row filter is wanted, because
-/// printing one locks a very wide table. The columns are those of `pg_publication_tables`.
-static PUBLICATIONS: LazyLock<String> = LazyLock::new(|| {
+/// Reads whole publications. `$2` limits the tables of a publication for all tables. `$3` names the tables whose row
+/// filter is wanted, because printing one locks a very wide table. With `$4`, only those get their members and columns.
+static WHOLE: LazyLock<String> = LazyLock::new(|| {
+    let has_filter = "($3::text[] IS NULL OR c.relname::text = ANY ($3))";
+    publications_sql(&Extent {
+        members: "SELECT prrelid FROM pg_publication_rel WHERE prpubid = p.oid",
+        tables: &published_tables("($2::text[] IS NULL OR relname::text = ANY ($2))"),
+        has_filter,
+        has_details: &format!("(NOT $4::bool OR {has_filter})"),
+    })
+});
+
+/// Reads only the tables with the names in `$2`, and the exceptions of a publication for all tables.
+static NAMED: LazyLock<String> = LazyLock::new(|| {
+    let members = format!(
+        "SELECT prrelid FROM pg_publication_rel WHERE p.puballtables AND prpubid = p.oid
+         UNION ALL
+         SELECT relid FROM ({}) AS candidate
+         WHERE NOT p.puballtables AND (SELECT true FROM pg_publication_rel WHERE prrelid = relid AND prpubid = p.oid)",
+        named_tables("$2::text[]")
+    );
+    let tables = published_among("$2::text[]");
+    publications_sql(&Extent { members: &members, tables: &tables, has_filter: "true", has_details: "true" })
+});
+
+/// How much to read of the publication `p`.
+struct Extent<'a> {
+    /// Queries for the OIDs of its members and of its published tables.
+    members: &'a str,
+    tables: &'a str,
+    /// Conditions on the table `c`: whether to read its row filter, and whether its members and columns.
+    has_filter: &'a str,
+    has_details: &'a str,
+}
+
+/// Returns a query that has a row for each publication in `$1`, followed by one for each of its members and published
+/// tables. One statement sees them all at the same moment. The columns are those of `pg_publication_tables`.
+fn publications_sql(extent: &Extent<'_>) -> String {
+    let Extent { members, tables, has_filter, has_details } = extent;
     format!(
         "SELECT p.oid, pubname::text AS publication, puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot,
                 p.xmin::text::int8 AS writer, CASE WHEN part = 'publication' THEN to_jsonb(p)::text END AS settings,
                 part, c.oid AS relation, (SELECT nspname::text FROM pg_namespace WHERE oid = c.relnamespace) AS schema,
                 c.relname::text AS name, row_filter,
                 nullif(concat_ws(' ', row_filter, to_jsonb(r) ->> 'prattrs'), '') AS restriction,
-                CASE WHEN part = 'table' THEN ARRAY(SELECT DISTINCT member FROM {members} ORDER BY 1) END AS members,
+                CASE WHEN part = 'table' AND {has_details}
+                     THEN ARRAY(SELECT DISTINCT member FROM {members_of} ORDER BY 1) END AS members,
                 (SELECT array_agg(attname::text ORDER BY attnum) FROM pg_attribute
-                 WHERE part = 'table' AND version >= 150000 AND attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+                 WHERE part = 'table' AND {has_details} AND version >= 150000
+                   AND attrelid = c.oid AND attnum > 0 AND NOT attisdropped
                    AND coalesce(attnum = ANY (applied.prattrs::int2[]),
                                 version < 160000 OR attgenerated::text IN ('', to_jsonb(p) ->> 'pubgencols'))) AS columns
          FROM pg_publication AS p
@@ -125,36 +160,27 @@ static PUBLICATIONS: LazyLock<String> = LazyLock::new(|| {
          CROSS JOIN LATERAL (
              SELECT 'publication', NULL::oid
              UNION ALL
-             SELECT 'member', prrelid FROM pg_publication_rel WHERE prpubid = p.oid
+             SELECT 'member', relid FROM ({members}) AS listed (relid)
              UNION ALL
-             SELECT 'table', relid FROM ({published}) AS published) AS parts (part, relid)
+             SELECT 'table', relid FROM ({tables}) AS published) AS parts (part, relid)
          LEFT JOIN LATERAL (SELECT oid, relname, relnamespace FROM pg_class WHERE oid = parts.relid LIMIT 1) AS c ON true
-         LEFT JOIN pg_publication_rel AS r ON part = 'table' AND r.prpubid = p.oid AND r.prrelid = c.oid
+         LEFT JOIN LATERAL (SELECT * FROM pg_publication_rel
+                            WHERE part = 'table' AND prpubid = p.oid AND prrelid = c.oid LIMIT 1) AS r ON true
          -- Before PostgreSQL 15, the catalog lacks prqual and prattrs, and their names then refer to the outer NULLs.
          LEFT JOIN LATERAL (
-             SELECT own.* FROM (SELECT typdefaultbin AS prqual, NULL::int2vector AS prattrs FROM pg_type
-                                WHERE oid = 'bool'::regtype) AS nulls,
-             LATERAL (SELECT prattrs, CASE WHEN $3::text[] IS NULL OR c.relname::text = ANY ($3)
-                                           THEN {row_filter} END AS row_filter
-                      FROM pg_publication_rel WHERE oid = r.oid AND c.relnamespace NOT IN ({PUBLISHED_SCHEMAS})) AS own
+             SELECT own.* FROM (SELECT (SELECT typdefaultbin FROM pg_type WHERE oid = 'bool'::regtype) AS prqual,
+                                       NULL::int2vector AS prattrs) AS nulls,
+             LATERAL (SELECT prattrs, CASE WHEN prqual IS NOT NULL AND {has_filter} THEN {row_filter} END AS row_filter
+                      FROM (SELECT r.*) AS entry WHERE {of_schema} IS NULL) AS own
+             WHERE r.oid IS NOT NULL AND {has_details}
              LIMIT 1) AS applied ON true
          WHERE pubname::text = ANY ($1)
          ORDER BY pubname, part <> 'publication', schema, name",
         row_filter = row_filter("prqual", "prrelid"),
-        members = members_of("p.oid", "c.oid"),
-        published = published_tables("($2::text[] IS NULL OR relname::text = ANY ($2))"),
+        members_of = members_of("p.oid", "c.oid"),
+        of_schema = schema_member("p.oid", "c.relnamespace"),
     )
-});
-
-// A membership row depends on both the publication and its table or schema, so pg_depend covers pg_publication_rel as
-// well as pg_publication_namespace, which exists only from PostgreSQL 15. A dependency is written together with its
-// membership row and is never updated.
-const MEMBERS_OF: &str = "
-(SELECT m.objid AS member, m.xmin AS writer FROM pg_depend m JOIN pg_depend o ON o.classid = m.classid AND o.objid = m.objid
- JOIN (SELECT $relation AS oid UNION SELECT relid FROM pg_partition_ancestors($relation)) a
-   ON o.refclassid = 'pg_class'::regclass AND o.refobjid = a.oid
-   OR o.refclassid = 'pg_namespace'::regclass AND o.refobjid = (SELECT relnamespace FROM pg_class WHERE oid = a.oid)
- WHERE m.refclassid = 'pg_publication'::regclass AND m.refobjid = $publication) members_of";
+}
 
 // A catalog row that is not older than the slot's catalog_xmin did not exist for all of the slot's WAL. `age` is
 // negative for a transaction that is older than half of the transaction id space.
@@ -172,17 +198,13 @@ fn late_members_sql() -> String {
     )
 }
 
-/// Returns a subquery for the catalog rows that add a table to a publication. The arguments are expressions for OIDs.
-pub(crate) fn members_of(publication: &str, relation: &str) -> String {
-    MEMBERS_OF.replace("$publication", publication).replace("$relation", relation)
-}
-
 /// Reads the publications with these names, and omits those that do not exist.
 ///
 /// # Errors
 /// The session has ended.
 pub async fn publications(session: &Session, names: &[String]) -> Result<Vec<Publication>, Error> {
-    read(session, names, None, None).await
+    let all = None::<&[&str]>;
+    assemble(&session.query_prepared(&WHOLE, &[&names, &all, &all, &false]).await?)
 }
 
 /// Like [`publications`], but a publication FOR ALL TABLES lists only the tables with these unqualified names. That is
@@ -191,27 +213,35 @@ pub async fn publications(session: &Session, names: &[String]) -> Result<Vec<Pub
 /// # Errors
 /// The session has ended.
 pub async fn publications_of(session: &Session, names: &[String], tables: &[&str]) -> Result<Vec<Publication>, Error> {
-    read(session, names, Some(tables), Some(tables)).await
+    assemble(&session.query_prepared(&WHOLE, &[&names, &tables, &tables, &false]).await?)
 }
 
-/// Like [`publications`], but only the tables with these unqualified names have their row filter.
-pub(crate) async fn publications_around(
+/// Unstable. Like [`publications`], but only the tables with these unqualified names have their row filter, their
+/// columns and their entry's members.
+#[doc(hidden)]
+pub async fn publications_around(
     session: &Session,
     names: &[String],
     outboxes: &[&str],
 ) -> Result<Vec<Publication>, Error> {
-    read(session, names, None, Some(outboxes)).await
+    assemble(&session.query_prepared(&WHOLE, &[&names, &None::<&[&str]>, &outboxes, &true]).await?)
 }
 
-async fn read(
+/// Unstable. Like [`publications`], but lists only the tables with these distinct, unqualified names, and the exceptions
+/// of a publication for all tables. Other tables cost nothing, so a relay can repeat it.
+#[doc(hidden)]
+pub async fn publications_limited_to(
     session: &Session,
     names: &[String],
-    listed: Option<&[&str]>,
-    with_filter: Option<&[&str]>,
+    tables: &[&str],
 ) -> Result<Vec<Publication>, Error> {
+    assemble(&session.query_prepared(&NAMED, &[&names, &tables]).await?)
+}
+
+fn assemble(rows: &[Row]) -> Result<Vec<Publication>, Error> {
     let mut publications: Vec<Publication> = Vec::new();
     let mut entry = Entry::default();
-    for row in &session.query_prepared(&PUBLICATIONS, &[&names, &listed, &with_filter]).await? {
+    for row in rows {
         match (field(row, "part")?, publications.last_mut()) {
             ("member", Some(publication)) => publication.members.push(table_name(row, "schema", "name")?),
             ("table", Some(publication)) => publication.tables.push(published_table(row, &entry)?),

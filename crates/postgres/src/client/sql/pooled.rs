@@ -15,7 +15,7 @@ use tokio_postgres::{Row, SimpleQueryMessage, SimpleQueryRow};
 
 use super::gate::MORE_FOLLOWS;
 use super::plans::Plans;
-use super::{Parameter, Session, transport};
+use super::{Parameter, Session, client_check, transport};
 use crate::client::connection::TEXT_FORMS;
 use crate::client::error::{Error, Phase};
 
@@ -42,6 +42,15 @@ pub(super) enum Peer {
 /// Returns a statement that applies a session's usual settings until the end of the transaction.
 pub(super) fn local_settings(statement_timeout: Duration) -> String {
     format!("SELECT {}", set_all(&usual_settings(statement_timeout), true))
+}
+
+/// Like [`local_settings`], and turns the [check of the client](client_check) on.
+pub(super) fn with_client_check(statement_timeout: Duration) -> String {
+    format!("{}, {}", local_settings(statement_timeout), local_client_check())
+}
+
+fn local_client_check() -> String {
+    set_all(&format!("{}={}", client_check::SETTING, client_check::INTERVAL), true)
 }
 
 /// Returns the statements that apply the settings of [`Session::visit`] until the end of the session.
@@ -101,28 +110,44 @@ fn type_of(value: Parameter<'_>) -> Type {
 
 impl Session {
     /// Finds out whether a pooler is in the way. A pooler announces an invented process at the login, because it must
-    /// route cancel requests itself.
-    pub(super) async fn identify_peer(&self, application_name: &str) -> Result<Peer, Error> {
-        const BACKEND: &str =
-            "SELECT pg_catalog.pg_backend_pid() AS pid, pg_catalog.current_setting('application_name') AS name";
-        let messages = match self.with_timeout(self.client.simple_query(BACKEND)).await {
+    /// route cancel requests itself. Also returns whether the server can [check its client](client_check).
+    pub(super) async fn identify_peer(&self, application_name: &str) -> Result<(Peer, bool), Error> {
+        let mut result = self.read_backend().await;
+        if result.as_ref().is_err_and(client_check::note_rejection) {
+            result = self.read_backend().await;
+        }
+        let backend = match result {
             // A hardened server can deny these functions. What works for any pooler works for a server too.
-            Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => return Ok(Peer::OtherPooler),
+            Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => None,
             result => result?,
         };
-        let announced_pid = transport::announced_pid(&self.client).await;
-        for message in messages {
-            let SimpleQueryMessage::Row(row) = message else { continue };
-            let backend = TextRow(row);
-            if backend.string("pid")?.parse().ok() == announced_pid {
-                return Ok(Peer::Server);
-            }
-            // PgBouncer can append the client's address.
-            if !application_name.is_empty() && backend.string("name")?.starts_with(application_name) {
-                return Ok(Peer::PgBouncerLike);
+        let Some(backend) = backend else { return Ok((Peer::OtherPooler, false)) };
+        let checks_client = backend.len() > 2 && backend.text(2).is_some();
+        if backend.string("pid")?.parse().ok() == transport::announced_pid(&self.client).await {
+            return Ok((Peer::Server, checks_client));
+        }
+        // PgBouncer can append the client's address.
+        if !application_name.is_empty() && backend.string("name")?.starts_with(application_name) {
+            return Ok((Peer::PgBouncerLike, checks_client));
+        }
+        Ok((Peer::OtherPooler, checks_client))
+    }
+
+    /// Reads the server's process ID and the application name, and tries the check of the client in a third column.
+    async fn read_backend(&self) -> Result<Option<TextRow>, Error> {
+        let mut query =
+            "SELECT pg_catalog.pg_backend_pid() AS pid, pg_catalog.current_setting('application_name') AS name"
+                .to_owned();
+        if client_check::may_be_supported() {
+            let exists = format!("pg_catalog.current_setting('{}', true) IS NOT NULL", client_check::SETTING);
+            query += &format!(", CASE WHEN {exists} THEN {} END", local_client_check());
+        }
+        for message in self.with_timeout(self.client.simple_query(&query)).await? {
+            if let SimpleQueryMessage::Row(row) = message {
+                return Ok(Some(TextRow(row)));
             }
         }
-        Ok(Peer::OtherPooler)
+        Ok(None)
     }
 
     /// Like [`execute_batch`](Self::execute_batch), but the next request is sent at once even to a pooler.

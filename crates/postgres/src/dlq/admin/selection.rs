@@ -21,7 +21,8 @@ pub(super) const MATCHES_FILTER: &str = "entry.relay = $1 AND ($2::bigint[] IS N
 /// [`Selection`](walpost_core::dlq::admin::Selection).
 ///
 /// It uses window functions instead of joins. After a burst of dead letters the planner expects one row, and would
-/// choose nested loops whose time grows with the square of the real count.
+/// choose nested loops whose time grows with the square of the real count. `OFFSET` makes it sort the entries, and not
+/// fetch each one through the index of the queues.
 pub(super) const SELECTED: &str = "
 WITH flagged AS (
     SELECT entry.id, entry.queue, entry.outbox_schema, entry.outbox_table, entry.key, entry.state, entry.cause,
@@ -33,6 +34,7 @@ WITH flagged AS (
             ) AS within_limit
         ))) IS TRUE AS matches
     FROM walpost.dead_letter AS entry WHERE entry.relay = $1 AND entry.state IN ('waiting', 'replay', 'drop')
+    OFFSET 0
 ), entries AS (
     SELECT *, matches OR $15::bool AND queue IS NOT NULL
         AND (state = 'waiting' OR state = 'replay' AND (state = ANY ($9)) IS TRUE)

@@ -8,7 +8,7 @@ use super::{Pruner, Removed};
 use crate::catalog_sql::partition_tree;
 use crate::client::error::{Error, Phase, ServerError};
 use crate::client::identifier::{do_block, quote_literal};
-use crate::client::sql::field;
+use crate::client::sql::{FINISH_WITHOUT_CLIENT, field};
 use crate::history::deletes::DeleteRecorder;
 
 /// The SQLSTATE with which the transaction undoes a delete that has changed other rows too.
@@ -29,6 +29,12 @@ pub struct Batch {
     has_snapshot: bool,
 }
 
+impl Batch {
+    pub(super) fn of(source: String) -> Self {
+        Self { source, has_snapshot: false }
+    }
+}
+
 /// What has become of a batch. Only `Committed` has removed rows. The session remains usable in each case.
 #[derive(Debug)]
 pub enum Deletion {
@@ -43,23 +49,6 @@ pub enum Deletion {
 }
 
 impl Pruner<'_> {
-    /// Unstable. Takes up to `limit` of the rows that were [found](Self::find). Returns `None` if no rows are left.
-    #[doc(hidden)]
-    pub async fn next_batch(&self, limit: u64) -> Result<Option<Batch>, Error> {
-        let mut places = Vec::new();
-        let mut ids = Vec::new();
-        for row in self.session.query(&format!("FETCH {limit} FROM expired"), &[]).await? {
-            places.push(quote_literal(field(&row, 0)?));
-            ids.push(quote_literal(field(&row, 1)?));
-        }
-        if places.is_empty() {
-            return Ok(None);
-        }
-        let places = format!("ARRAY[{}]", places.join(","));
-        let ids = format!("ARRAY[{}]", ids.join(","));
-        Ok(Some(Batch { source: self.found_rows(&places, &ids), has_snapshot: false }))
-    }
-
     /// Unstable. Returns the rows of a batch as JSON, and begins the transaction in which exactly those are deleted.
     #[doc(hidden)]
     pub async fn read_batch(&self, batch: &mut Batch) -> Result<Removed, Error> {
@@ -73,7 +62,7 @@ impl Pruner<'_> {
     pub async fn delete_batch(&self, batch: &mut Batch, recorder: &DeleteRecorder) -> Result<Deletion, Error> {
         let begin = if std::mem::take(&mut batch.has_snapshot) { "" } else { "BEGIN" };
         let statements = format!(
-            "{begin}; SET LOCAL lock_timeout = '10s'; {}; {}; COMMIT",
+            "{begin}; {FINISH_WITHOUT_CLIENT}; SET LOCAL lock_timeout = '10s'; {}; {}; COMMIT",
             recorder.lock(),
             self.recorded_delete(batch, recorder)
         );

@@ -1,0 +1,36 @@
+//! Holds and renders the results of the growth workload, which can be published separately from the others.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::page::table;
+use crate::growth::{Case, Comparison};
+
+/// The growth results, and the run that measured them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Growth {
+    pub(super) command: String,
+    pub(super) minutes: u64,
+    pub(super) facts: Vec<(String, String)>,
+    pub(super) cases: Vec<(Case, Vec<Comparison>)>,
+}
+
+/// Formats the results as Markdown.
+impl fmt::Display for Growth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Measured with `{}` in {} minutes.\n", self.command, self.minutes)?;
+        for (case, comparisons) in &self.cases {
+            table(f, &[&case.to_string(), "statements", "buffers", "MB of a backend"], comparisons.iter().map(row))?;
+        }
+        let shown = ["date", "commit", "machine", "PostgreSQL"];
+        let facts = self.facts.iter().filter(|(name, _)| shown.contains(&name.as_str()));
+        table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name.clone(), fact.clone()]))
+    }
+}
+
+fn row(comparison: &Comparison) -> Vec<String> {
+    let mut cells = vec![comparison.work.to_string()];
+    cells.extend(comparison.cells());
+    cells
+}

@@ -1,0 +1,261 @@
+//! Finds out which of many outboxes have a row with some value, without a statement for each.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio_postgres::Row;
+use walpost_core::table::TableName;
+
+use crate::catalog_sql::partition_tree;
+use crate::client::error::Error;
+use crate::client::identifier::{quote_literal, quote_table};
+use crate::client::sql::{Session, field, table_name};
+use crate::erased::{hash_sql, may_read};
+use crate::json_fields;
+
+/// The most tables and partitions that one statement reads. It locks them and their indexes, and all sessions share
+/// the server's lock table.
+const RELATIONS_TOGETHER: i64 = 250;
+
+/// A statement holds the locks of some tables while it waits for another. It gives up well within the default
+/// `deadlock_timeout`, so that the server never cancels a migration because of it.
+const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '200ms'";
+
+/// How to compare a column with a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Comparison {
+    /// In the column's own type, which an index needs.
+    InOwnType,
+    /// No value of that type has this text.
+    Impossible,
+    /// With the value's text, for a JSON field or a type without an equality operator.
+    AsText,
+}
+
+impl Comparison {
+    /// Asks the server how a column of this type can be compared with a text.
+    pub(super) async fn choose(session: &Session, type_name: &str, value: &str) -> Result<Self, Error> {
+        let literal = quote_literal(value);
+        match session.query(&format!("SELECT {literal}::{type_name} = {literal}::{type_name}"), &[]).await {
+            Ok(_) => Ok(Self::InOwnType),
+            Err(error) if error.sqlstate().is_some_and(|state| state.starts_with("22")) => Ok(Self::Impossible),
+            Err(Error::Server { .. }) => Ok(Self::AsText),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the condition on the row `o`.
+    pub(super) fn condition(self, path: &str, value: &str) -> String {
+        let expression = json_fields::expression("o.", path);
+        let literal = quote_literal(value);
+        match self {
+            Self::InOwnType => format!("{expression} = {literal}"),
+            Self::Impossible => "false".to_owned(),
+            Self::AsText => format!("format('%s', {expression}) = {literal}"),
+        }
+    }
+
+    /// Returns whether the server must read all rows.
+    pub(super) fn needs_scan(self, is_indexed: bool) -> bool {
+        match self {
+            Self::InOwnType => !is_indexed,
+            Self::Impossible => false,
+            Self::AsText => true,
+        }
+    }
+}
+
+/// A table that the role can read, and the column or JSON field to look at.
+#[derive(Debug)]
+struct Column {
+    table: TableName,
+    table_id: u32,
+    is_partitioned: bool,
+    /// The number of the table and its partitions.
+    relations: i64,
+    path: String,
+    /// `None` for a JSON field.
+    type_name: Option<String>,
+    is_uuid: bool,
+    is_indexed: bool,
+}
+
+/// One column of each of some outboxes.
+#[derive(Debug, Default)]
+pub struct ColumnSearch {
+    columns: Vec<Column>,
+    /// The outboxes that do not exist, or whose rows the role cannot all read.
+    unreadable: Vec<TableName>,
+}
+
+/// A search for one value, before it reads any row.
+#[derive(Debug)]
+pub struct ValueSearch<'a> {
+    search: &'a ColumnSearch,
+    value: &'a str,
+    /// The comparison for each type.
+    comparisons: BTreeMap<&'a str, Comparison>,
+}
+
+impl ColumnSearch {
+    /// Looks up each table, and the column of a [path](json_fields::column_path) in it. A table that lacks the column has
+    /// no value.
+    pub async fn open(session: &Session, paths: &[(&TableName, String)]) -> Result<Self, Error> {
+        // A domain has the output function of its base type.
+        let query = format!(
+            "SELECT class.oid, relkind = 'p' AS is_partitioned,
+                    (has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(class.oid, 'SELECT')
+                     AND NOT row_security_active(class.oid)) IS TRUE AS is_readable,
+                    CASE WHEN relkind = 'p' THEN (SELECT count(*) FROM ({tree}) AS tables) ELSE 1 END AS relations,
+                    format_type(atttypid, NULL) AS type_name,
+                    (SELECT typoutput = 'uuid_out'::regproc FROM pg_type WHERE pg_type.oid = atttypid) AS is_uuid,
+                    EXISTS (SELECT FROM pg_index WHERE indrelid = class.oid AND indkey[0] = attnum AND indisvalid
+                                                   AND indpred IS NULL OFFSET 0) AS is_indexed
+             FROM unnest($1::text[], $2::text[], $3::text[]) WITH ORDINALITY AS wanted (schema, name, column_name, place)
+             LEFT JOIN LATERAL (
+                 SELECT oid, relkind, relnamespace FROM pg_class
+                 WHERE relname = wanted.name::name AND relkind IN ('r', 'p')
+                   AND relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = wanted.schema::name)
+                 LIMIT 1) AS class ON true
+             LEFT JOIN LATERAL (
+                 SELECT attnum, atttypid FROM pg_attribute
+                 WHERE attrelid = class.oid AND attname = column_name::name LIMIT 1) AS attribute ON true
+             ORDER BY place",
+            tree = partition_tree("class.oid"),
+        );
+        let schemas: Vec<&str> = paths.iter().map(|(table, _)| table.schema.as_str()).collect();
+        let names: Vec<&str> = paths.iter().map(|(table, _)| table.table.as_str()).collect();
+        let columns: Vec<&str> = paths.iter().map(|(_, path)| json_fields::column_of(path)).collect();
+        let mut search = Self::default();
+        for (row, (table, path)) in session.query(&query, &[&schemas, &names, &columns]).await?.iter().zip(paths) {
+            if field(row, "is_readable")? {
+                search.columns.extend(column(row, table, path)?);
+            } else {
+                search.unreadable.push((*table).clone());
+            }
+        }
+        Ok(search)
+    }
+
+    /// Returns whether the column is a UUID in every table that can be searched.
+    #[must_use]
+    pub fn is_always_uuid(&self) -> bool {
+        self.columns.iter().all(|column| column.is_uuid)
+    }
+
+    /// Prepares the search for a value.
+    pub async fn for_value<'a>(&'a self, session: &Session, value: &'a str) -> Result<ValueSearch<'a>, Error> {
+        let mut comparisons = BTreeMap::new();
+        for type_name in self.columns.iter().filter_map(|column| column.type_name.as_deref()) {
+            if !comparisons.contains_key(type_name) {
+                comparisons.insert(type_name, Comparison::choose(session, type_name, value).await?);
+            }
+        }
+        Ok(ValueSearch { search: self, value, comparisons })
+    }
+
+    /// Returns the tables that have a record of an erasure or a drop with this event ID.
+    pub async fn tables_with_record(&self, session: &Session, id: &str) -> Result<BTreeSet<TableName>, Error> {
+        let mut tables = BTreeSet::new();
+        for records in ["erased", "dropped"] {
+            if may_read(session, records).await? != Some(true) {
+                continue;
+            }
+            let query = format!(
+                "SELECT DISTINCT outbox, outbox_schema, outbox_table FROM walpost.{records} WHERE id_sha256 = {}",
+                hash_sql("left($1, 100)")
+            );
+            for row in session.query(&query, &[&id]).await? {
+                tables.insert(table_name(&row, "outbox_schema", "outbox_table")?);
+                // The table may have been renamed since.
+                let table_id: Option<u32> = field(&row, "outbox")?;
+                let current = self.columns.iter().find(|column| Some(column.table_id) == table_id);
+                tables.extend(current.map(|column| column.table.clone()));
+            }
+        }
+        Ok(tables)
+    }
+}
+
+impl ValueSearch<'_> {
+    /// Returns the tables in which no index finds the value, each with its path.
+    #[must_use]
+    pub fn unindexed(&self) -> Vec<(&TableName, &str)> {
+        let mut tables = Vec::new();
+        for column in &self.search.columns {
+            if self.comparison(column).needs_scan(column.is_indexed) {
+                tables.push((&column.table, column.path.as_str()));
+            }
+        }
+        tables
+    }
+
+    /// Returns the tables that have the value, and those that could not be searched. The session must keep its settings.
+    pub async fn candidates(&self, session: &Session) -> Result<BTreeSet<TableName>, Error> {
+        let mut candidates = BTreeSet::from_iter(self.search.unreadable.clone());
+        session.execute_batch(LIMIT_LOCK_WAITS).await?;
+        for group in self.groups() {
+            let mut branches = Vec::new();
+            for column in &group {
+                let only = if column.is_partitioned { "" } else { "ONLY " };
+                branches.push(format!(
+                    "EXISTS (SELECT FROM {only}{} AS o WHERE {})",
+                    quote_table(&column.table),
+                    self.comparison(column).condition(&column.path, self.value)
+                ));
+            }
+            let has_value = match session.query_value(&format!("SELECT ARRAY[{}]", branches.join(", ")), &[]).await {
+                Ok(has_value) => has_value,
+                // One of the tables is locked, or has changed. The caller reads each on its own, and can say which.
+                Err(Error::Server { .. }) if !session.is_closed() => vec![true; group.len()],
+                Err(error) => return Err(error),
+            };
+            for (column, has_value) in group.iter().zip(has_value) {
+                if has_value {
+                    candidates.insert(column.table.clone());
+                }
+            }
+        }
+        session.execute_batch("SET lock_timeout = 0").await?;
+        Ok(candidates)
+    }
+
+    fn comparison(&self, column: &Column) -> Comparison {
+        let chosen = column.type_name.as_deref().and_then(|type_name| self.comparisons.get(type_name));
+        chosen.copied().unwrap_or(Comparison::AsText)
+    }
+
+    /// Splits the tables that can have the value into those of each statement.
+    fn groups(&self) -> Vec<Vec<&Column>> {
+        let mut groups: Vec<Vec<&Column>> = Vec::new();
+        let mut relations = 0;
+        for column in &self.search.columns {
+            if self.comparison(column) == Comparison::Impossible {
+                continue;
+            }
+            relations += column.relations;
+            match groups.last_mut() {
+                Some(group) if relations <= RELATIONS_TOGETHER => group.push(column),
+                _ => {
+                    groups.push(vec![column]);
+                    relations = column.relations;
+                }
+            }
+        }
+        groups
+    }
+}
+
+fn column(row: &Row, table: &TableName, path: &str) -> Result<Option<Column>, Error> {
+    let Some(type_name) = field::<Option<String>>(row, "type_name")? else { return Ok(None) };
+    let is_column = json_fields::is_column(path);
+    Ok(Some(Column {
+        table: table.clone(),
+        table_id: field(row, "oid")?,
+        is_partitioned: field(row, "is_partitioned")?,
+        relations: field(row, "relations")?,
+        path: path.to_owned(),
+        type_name: is_column.then_some(type_name),
+        is_uuid: is_column && field(row, "is_uuid")?,
+        is_indexed: field(row, "is_indexed")?,
+    }))
+}
