@@ -114,7 +114,8 @@ fn the_ranges_of_random_partitions_have_the_same_rows_as_with_a_branch_for_each(
             }
         }
         let actual = ranges.contain_row(EVENT_ID);
-        for row in rig.sql(&format!("SELECT DISTINCT ({expected}) IS TRUE, ({actual}) IS TRUE FROM events AS o")) {
+        let both = format!("SELECT DISTINCT ({expected}) IS TRUE, ({actual}) IS TRUE FROM events AS o");
+        for row in rig.sql(&format!("SET jit = off; {both}")) {
             assert_eq!(row[0], row[1], "seed {seed}");
             outcomes.insert(row[0].clone());
         }

@@ -16,9 +16,8 @@ const OUTBOXES: [(&str, &str, &str, &str); 5] = [
 
 fn outboxes() -> Rig {
     let mut rig = Rig::empty("many_outboxes");
-    rig.use_stdout();
     for (number, (id, key, ..)) in OUTBOXES.iter().enumerate() {
-        rig.add_table(&format!("public.outbox_{number}"), "events", &[]);
+        rig.add_table(&format!("public.outbox_{number}"), &format!("events_{number}"), &[]);
         rig.sql(&format!("CREATE TABLE outbox_{number} (id {id} PRIMARY KEY, aggregateid {key}, payload text)"));
     }
     rig.init();

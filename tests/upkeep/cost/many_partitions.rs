@@ -13,7 +13,6 @@ const PARTITIONS: u32 = 70;
 /// Returns an outbox whose partitions each have an old row. `bounds` gives those of the partition with a number.
 fn partitioned(label: &str, strategy: &str, bounds: impl Fn(u32) -> String) -> Rig {
     let mut rig = Rig::empty(label);
-    rig.use_stdout();
     rig.add_table("public.events", "events", &[]);
     let mut script = format!(
         "CREATE TABLE events (id uuid DEFAULT gen_random_uuid(), aggregateid text, payload text, part int,

@@ -20,6 +20,8 @@
 //! An update, a table rewrite or a wraparound of the transaction counter can move an old row's `xmin` into a range. A
 //! range therefore lists the event IDs of the rows that were unproven when it began, and those rows stay.
 //!
+//! A new range begins after those rows where it can, so that only a row that looks new needs the list.
+//!
 //! There is no complete list if the table had 200,000 or more such rows, reading it took over a second, or a writer's
 //! transaction stayed open. A row then also needs a time after the start of the range. Without a time column, the
 //! server's statistics must rule out any update or rewrite since then, and the counter must never have wrapped around.

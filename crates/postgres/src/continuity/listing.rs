@@ -14,7 +14,7 @@ use super::RecordStore;
 use super::apply::{RANGE_COLUMNS, has_id};
 use crate::admin::inspect;
 use crate::client::error::Error;
-use crate::client::identifier::quote_table;
+use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 use crate::dlq::deferred::unlisted_entries;
 use crate::json_fields::event_id;
@@ -73,6 +73,8 @@ enum Incomplete {
 /// What the statements for all leaves have in common.
 #[derive(Debug)]
 struct Shared {
+    /// The leaves that the role can read by their own names. It reads the others through the outbox.
+    readable: Vec<u32>,
     bounds: Bounds,
     except_deferred: String,
 }
@@ -113,12 +115,22 @@ impl<'a> Lister<'a> {
     }
 
     async fn read_shared(&self, leaves: &[u32]) -> Result<Shared, Error> {
-        let bounds = match Bounds::of_leaves(self.store.session, leaves).await {
+        const READABLE: &str = "
+            SELECT id FROM unnest($1::oid[]) AS id
+            WHERE has_table_privilege(id, 'SELECT') AND NOT row_security_active(id)
+              AND has_schema_privilege((SELECT relnamespace FROM pg_class WHERE oid = id), 'USAGE')";
+        let session = self.store.session;
+        let (readable, bounds, except_deferred) = tokio::join!(
+            async { session.query_values(READABLE, &[&leaves]).await },
+            Bounds::of_leaves(session, leaves),
+            self.except_deferred()
+        );
+        let bounds = match bounds {
             // A partition is locked. Without their constraints, the statements read all partitions, or fail too.
             Err(Error::Server { .. }) => Bounds::default(),
             bounds => bounds?,
         };
-        Ok(Shared { bounds, except_deferred: self.except_deferred().await? })
+        Ok(Shared { readable: readable?, bounds, except_deferred: except_deferred? })
     }
 
     /// Begins a range for each leaf, in one round trip each.
@@ -224,14 +236,22 @@ impl<'a> Lister<'a> {
                 earliest_xid = earliest_xid.min(range.from_xid);
             }
         }
+        // Through the outbox, the server would read all partitions of a hash partitioning.
+        let is_readable = shared.readable.contains(&leaf.id);
+        let source = quote_table(if is_readable { &leaf.name } else { &self.outbox.table });
+        let mut sees_all_rows = has_no_old_writer.to_string();
+        if is_readable {
+            // Another table may have taken the leaf's name since the catalog was read.
+            sees_all_rows += &format!(" AND {}::regclass = '{}'::oid", quote_literal(&source), leaf.id);
+        }
         let statements = format!(
             "SET LOCAL statement_timeout = '{LIST_TIMEOUT}'; SET LOCAL row_security = off;
              LOCK TABLE ONLY {outbox} IN ACCESS SHARE MODE;
              WITH listed AS (
-                 SELECT {hash} AS hash FROM {outbox} AS o WHERE {is_in_leaf} AND NOT ({is_proven}) LIMIT {MAX_LISTED}
+                 SELECT {hash} AS hash FROM {source} AS o WHERE {is_in_leaf} AND NOT ({is_proven}) LIMIT {MAX_LISTED}
              ), unproven AS (
                  SELECT ARRAY(TABLE listed {except_deferred}) AS ids, count(*) AS row_count,
-                        count(*) < {MAX_LISTED} AND {has_no_old_writer} AS is_all
+                        count(*) < {MAX_LISTED} AND {sees_all_rows} AS is_all
                  FROM listed
              ), replaced AS (
                  DELETE FROM walpost.coverage_range WHERE {is_replaced} AND (SELECT is_all FROM unproven)

@@ -126,7 +126,7 @@ impl Grown {
             Work::Status => self.command("status", "[slot_inactive]"),
             Work::Check => self.command("check", "ok: PostgreSQL"),
             Work::Explain => self.explain(),
-            Work::Replay => self.command("replay --since 1h", "dry run"),
+            Work::Replay => self.command("replay --since 1h --include-unproven", "dry run"),
             Work::Prune => self.prune(),
             Work::Drop => self.command("dlq drop --all --yes", &self.size.to_string()),
         }
@@ -147,8 +147,10 @@ impl Grown {
 
     fn explain(&self) -> Result<Cost, Error> {
         let (output, cost) = self.run(&format!("explain --key {SOUGHT_KEY} --json"))?;
-        if output.matches(r#""state":"published""#).count() != SOUGHT_ROWS as usize {
-            return Err(Error::Undone(format!("explain did not find the published events:\n{output}")));
+        // The relay keeps no proof for the tables of a pattern.
+        let state = if self.shape == Shape::Tenants { "unproven" } else { "published" };
+        if output.matches(&format!(r#""state":"{state}""#)).count() != SOUGHT_ROWS as usize {
+            return Err(Error::Undone(format!("explain did not find the events:\n{output}")));
         }
         Ok(cost)
     }
