@@ -77,6 +77,8 @@ struct Row<'a> {
 
 struct Explainer<'a> {
     sql: &'a sql::Session,
+    /// The settings before and after their table patterns were expanded.
+    configured: &'a Settings,
     settings: &'a Settings,
     tables: &'a [Table<'a>],
 }
@@ -84,7 +86,7 @@ struct Explainer<'a> {
 /// Prints a line for each row, oldest first.
 pub(crate) async fn explain(settings: Settings, options: Explain) -> Outcome {
     let work = async {
-        run(&patterns::expand(settings.clone()).await?, &options).await?;
+        run(&settings, &patterns::expand(settings.clone()).await?, &options).await?;
         Ok(Exit::Success)
     };
     long_reads::command(&settings, work).await
@@ -142,7 +144,7 @@ async fn check_dlq(sql: &sql::Session, settings: &Settings) -> Result<(), Comman
     orphaned_dlq::ensure_none(sql, settings).await
 }
 
-async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
+async fn run(configured: &Settings, settings: &Settings, options: &Explain) -> Result<(), SetupError> {
     let sql = &settings.connect(sql::BULK_TIMEOUT).await?;
     sql.keep_facts();
     let search = Search::run(sql, settings, options).await?;
@@ -162,7 +164,7 @@ async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
     if settings.reads(Input::Messages) {
         complain!("note: logical messages leave no rows, so only their dead letters are found");
     }
-    let explainer = Explainer { sql, settings, tables: &tables };
+    let explainer = Explainer { sql, configured, settings, tables: &tables };
     let mut states = States::new(sql, &narrowed, explainer.evidence(progress).await?).await?;
     let has_only_uuids = search.as_ref().map_or_else(|| explainer.has_only_uuids(), |found| found.has_only_uuids);
     let ids: Vec<String> = options.ids.iter().map(|id| as_stored(settings, id, has_only_uuids)).collect();
@@ -339,6 +341,9 @@ impl<'a> Explainer<'a> {
         answer.topic.clone_from(&row.topic);
         answer.r#type.clone_from(&row.event_type);
         answer.time = row.time.map(Timestamp::to_rfc3339);
+        if reason == Reason::NotFollowed && self.configured.pattern_of(&row.table.outbox.table).is_some() {
+            answer.reason = format!("not proven to be published, because {}", patterns::NO_PROOF);
+        }
         if reason == Reason::NotFollowed && backfill::is_configured(self.settings, &row.table.outbox.table) {
             answer.reason = format!("{}; {WHAT_A_BACKFILL_PROVES}", answer.reason);
         }

@@ -18,6 +18,7 @@ use request::Progress;
 pub(crate) use request::{Replay, Request};
 
 use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::router::Input;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::{erased, origin};
@@ -69,8 +70,11 @@ async fn run(configured: &Settings, options: &Replay) -> Result<(), SetupError> 
     let spool = is_sorted.then(Spool::new).transpose()?;
     let (tally, spool) = Collector::run(&sql, settings, request, &plans, &options.key_files, spool, checklist).await?;
     drop(sql);
-    for line in plans.iter().map(plan::Plan::describe).chain(tally.lines(request)) {
+    for line in [plan::describe_orders(&plans), tally.lines(request)].concat() {
         print(&line);
+    }
+    if settings.reads(Input::Pattern) && tally.has_skipped_unproven_rows() {
+        complain!("note: {}, so all their rows are unproven", patterns::NO_PROOF);
     }
     review(settings, request, &plans, &tally, drops_recorded_since).await?;
     let mut remaining = tally.checklist.remaining();

@@ -16,6 +16,9 @@ use crate::config::Settings;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Why no row of such a table counts as published.
+pub(crate) const NO_PROOF: &str = "walpost keeps no proof of delivery for the tables of a table_pattern";
+
 /// Returns the settings with an outbox for each published table that matches a pattern now.
 pub(crate) async fn expand(settings: Settings) -> Result<Settings, PostgresError> {
     if !settings.reads(Input::Pattern) {

@@ -67,6 +67,12 @@ fn explain_and_an_idle_relay_send_no_statement_for_each_tenant() {
             assert!(large.statements < small.statements + 100, "{shape}: {small:?} {large:?}");
         }
         costs_of(&sizes, Work::Replay);
+        sizes[0].command("replay --since 1h", "tenant_1.outbox (and 14 more): ordered by").unwrap();
+        if shape == Shape::Tenants {
+            for line in ["explain --key sought", "replay --since 1h"] {
+                sizes[0].command(line, "no proof of delivery for the tables of a table_pattern").unwrap();
+            }
+        }
     }
 }
 
@@ -92,19 +98,28 @@ fn the_dlq_is_read_once_however_many_entries_a_command_concerns() {
 #[test]
 #[ignore = "slow: loads many rows"]
 fn long_lists_of_unproven_rows_are_not_all_in_memory_at_once() {
-    let grown = Grown::build(&*WALPOST, shared_kafka(), Shape::AdoptedPartitions, 24).unwrap();
-    // These are the ranges that version 0.5.0 stores for partitions with 150,000 old rows. Every row needs its list.
-    let lengthen = "UPDATE walpost.coverage_range
+    for (partitions, old_rows) in [(24, 150_000), (300, 2000)] {
+        check_long_lists(partitions, old_rows);
+    }
+}
+
+fn check_long_lists(partitions: u32, old_rows: u32) {
+    let grown = Grown::build(&*WALPOST, shared_kafka(), Shape::AdoptedPartitions, partitions).unwrap();
+    let unproven = 10 * (partitions - 2);
+    // These are the ranges that version 0.5.0 stores for partitions with many old rows. Every row needs its list.
+    let lengthen = format!(
+        "UPDATE walpost.coverage_range
                     SET from_xid = 0, unproven_ids = unproven_ids || ARRAY(
-                        SELECT hashtextextended(n || ' ' || id, 0) FROM generate_series(1, 150000) AS n)";
-    grown.metered.shop.sql(Role::Administrator, lengthen).unwrap();
+                        SELECT hashtextextended(n || ' ' || id, 0) FROM generate_series(1, {old_rows}) AS n)"
+    );
+    grown.metered.shop.sql(Role::Administrator, &lengthen).unwrap();
     for cost in [
         grown.cost_of(Work::Explain).unwrap(),
-        grown.command("replay --since 90d", "5003 events to resend").unwrap(),
-        grown.command("prune --older-than published", "keeping 220 rows").unwrap(),
+        grown.command("replay --since 400d", "5003 events to resend").unwrap(),
+        grown.command("prune --older-than published", &format!("keeping {unproven} rows")).unwrap(),
         grown.cost_of(Work::Prune).unwrap(),
     ] {
         assert!(cost.backend_bytes <= 150_000_000, "{cost:?}");
     }
-    assert_eq!(grown.metered.shop.value("SELECT count(*) FROM outbox").unwrap(), "223");
+    assert_eq!(grown.metered.shop.value("SELECT count(*) FROM outbox").unwrap(), (unproven + 3).to_string());
 }

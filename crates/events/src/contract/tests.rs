@@ -211,12 +211,17 @@ fn references_that_expand_without_measure_are_refused() {
         chain(40, twice("anyOf")),
         chain(40, |n| json!({"if": reference(n + 1), "then": reference(n + 1)})),
         chain(20_000, |n| reference(n + 1)),
+        chain(2000, |n| json!({"$dynamicRef": format!("#/$defs/d{}", n + 1)})),
+        chain(12, |_| json!({"anyOf": Vec::from_iter((0..12).map(reference))})),
     ] {
         let problems = Contracts::compile(&files(&[("A.v1.json", schema)])).unwrap_err();
         assert!(problems[0].message.starts_with("[contract_invalid]"), "{problems:?}");
         assert!(problems[0].message.contains("references"), "{problems:?}");
     }
-    for schema in [chain(10, twice("allOf")), chain(100, |n| reference(n + 1))] {
+    // Each subtype extends the base, which lists them all.
+    let subtypes = Vec::from_iter((1..200).map(reference));
+    let hierarchy = chain(200, |n| if n == 0 { json!({"oneOf": subtypes}) } else { json!({"allOf": [reference(0)]}) });
+    for schema in [chain(10, twice("allOf")), chain(100, |n| reference(n + 1)), hierarchy] {
         Contracts::compile(&files(&[("A.v1.json", schema)])).unwrap();
     }
 }

@@ -28,7 +28,12 @@ impl<'a> Node<'a> {
 
     /// Follows `$ref`.
     pub(crate) fn target(&self) -> Option<Self> {
-        let reference = self.schema.get("$ref")?.as_str()?;
+        self.follow("$ref")
+    }
+
+    /// Follows the reference under a keyword.
+    pub(super) fn follow(&self, keyword: &str) -> Option<Self> {
+        let reference = self.schema.get(keyword)?.as_str()?;
         let resolved = self.resolver.lookup(reference).ok()?;
         let (schema, resolver, _) = resolved.into_inner();
         Some(Self { schema, resolver })

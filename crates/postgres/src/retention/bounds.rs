@@ -5,10 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use super::range::array;
 use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
+
+/// The most leaves that one statement should select. It has the constraint of each, and is planned for each.
+pub(crate) const MAX_LEAVES: usize = 32;
 
 /// The constraint of each partition of an outbox, by its OID.
 #[derive(Debug, Clone, Default)]
@@ -34,7 +36,10 @@ impl Bounds {
         let query = format!("SELECT id, pg_get_partition_constraintdef(id) AS bounds FROM ({leaves}) AS leaf (id)");
         let mut all = BTreeMap::new();
         for row in session.query(&query, &[parameter]).await? {
-            if let Some(bounds) = field(&row, "bounds")? {
+            // The constraint of a hash partition would only be planned again for each of the others.
+            if let Some(bounds) = field::<Option<String>>(&row, "bounds")?
+                && !bounds.starts_with("satisfies_hash_partition(")
+            {
                 all.insert(field(&row, "id")?, bounds);
             }
         }
@@ -65,4 +70,10 @@ impl Bounds {
         let bounds = if parts.is_empty() { Self::default() } else { Self::of_leaves(session, &parts.concat()).await? };
         Ok(bounds.split(parts))
     }
+}
+
+/// Returns an array literal, which takes its type from the value that it is compared with.
+pub(super) fn array(numbers: &[impl ToString]) -> String {
+    let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();
+    format!("'{{{}}}'", numbers.join(","))
 }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use walpost_core::internal::continuity::Range;
 
+use super::bounds::{MAX_LEAVES, array};
 use crate::xid;
 
 /// The size of the lists that are loaded together, unless one is larger.
@@ -147,9 +148,7 @@ impl Ranges {
                     leaves.push(entry.range.leaf);
                 }
             }
-            if !leaves.is_empty() {
-                parts.push(leaves);
-            }
+            parts.extend(leaves.chunks(MAX_LEAVES).map(<[u32]>::to_vec));
         }
         parts
     }
@@ -194,12 +193,6 @@ fn lists_of_row(leaves: &[(u32, &[Entry])]) -> String {
     let (lower, upper) = leaves.split_at(leaves.len() / 2);
     let Some((middle, _)) = upper.first() else { return "NULL::int8[]".to_owned() };
     format!("CASE WHEN o.tableoid < '{middle}' THEN {} ELSE {} END", lists_of_row(lower), lists_of_row(upper))
-}
-
-/// Returns an array literal, which takes its type from the value that it is compared with.
-pub(crate) fn array(numbers: &[impl ToString]) -> String {
-    let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();
-    format!("'{{{}}}'", numbers.join(","))
 }
 
 /// Returns the hash by which a list names an event. A collision only keeps a row.

@@ -177,6 +177,10 @@ impl Tally {
         self.topics.values().sum()
     }
 
+    pub(super) fn has_skipped_unproven_rows(&self) -> bool {
+        self.skipped.contains_key(&Skipped::Unpublished(Reason::NotFollowed))
+    }
+
     pub(super) fn lines(&self, request: &Request) -> Vec<String> {
         let events = counted(self.events(), "event");
         let until = request.until().map(|until| format!(" and before {}", until.to_rfc3339())).unwrap_or_default();

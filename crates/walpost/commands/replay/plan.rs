@@ -1,11 +1,13 @@
 //! Selects the rows of each outbox, and warns about those that a replay cannot find or order.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::client::sql;
@@ -32,6 +34,9 @@ use crate::{output, progress};
 /// A running relay confirms a published row within about a second.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(600);
 const CONFIRM_WAITS: u32 = 3;
+
+/// The most tables whose order is reported separately.
+const MAX_LISTED_TABLES: usize = 5;
 
 /// How to read one outbox.
 pub(super) struct Plan {
@@ -169,13 +174,28 @@ fn named_order(readable: &Readable, name: &str) -> Result<Order, CommandError> {
     Err(CommandError::because(Exit::Usage, Diagnostic::new(codes::SELECTION_INVALID, what).hint(hint)))
 }
 
+/// Returns a line for the order of each table. Many tables with the same order share one.
+pub(super) fn describe_orders(plans: &[Plan]) -> Vec<String> {
+    if plans.len() <= MAX_LISTED_TABLES {
+        return plans.iter().map(|plan| format!("{}: ordered by {}", plan.outbox.table, plan.order_name())).collect();
+    }
+    let mut tables_by_order: BTreeMap<String, Vec<&TableName>> = BTreeMap::new();
+    for plan in plans {
+        tables_by_order.entry(plan.order_name()).or_default().push(&plan.outbox.table);
+    }
+    let mut lines = Vec::new();
+    for (order, names) in tables_by_order {
+        lines.push(format!("{}: ordered by {order}", tables::summary(&names).unwrap_or_default()));
+    }
+    lines
+}
+
 impl Plan {
-    pub(super) fn describe(&self) -> String {
-        let table = &self.outbox.table;
+    fn order_name(&self) -> String {
         match self.query.order.first() {
-            Some(Order::Header(name)) => format!("{table}: ordered by the header {name}"),
-            Some(Order::Transaction) => format!("{table}: ordered by transaction ID"),
-            _ => format!("{table}: ordered by {}", self.order_column().unwrap_or("commit time")),
+            Some(Order::Header(name)) => format!("the header {name}"),
+            Some(Order::Transaction) => "transaction ID".to_owned(),
+            _ => self.order_column().unwrap_or("commit time").to_owned(),
         }
     }
 

@@ -24,7 +24,7 @@ impl Continuity<'_> {
         }
         let deadline = (!self.lists_all).then(|| Instant::now() + LISTING_LIMIT);
         let leaves: usize = planned.plan.listings.iter().map(|listing| listing.unlisted.len()).sum();
-        let bar = self.lists_all.then(|| progress::start("recording the existing rows", Some(leaves as u64)));
+        let bar = self.lists_all.then(|| progress::start("tables and partitions recorded", Some(leaves as u64)));
         let count_leaf = || {
             if let Some(bar) = &bar {
                 bar.inc(1);

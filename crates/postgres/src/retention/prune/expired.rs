@@ -7,10 +7,7 @@ use super::batch::Batch;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::field;
-use crate::retention::bounds::Bounds;
-
-/// The most partitions of a batch. Its statement has the constraint of each, and is planned for each.
-const MAX_LEAVES: usize = 32;
+use crate::retention::bounds::{Bounds, MAX_LEAVES};
 
 /// A row that was found.
 #[derive(Debug)]
