@@ -68,7 +68,7 @@ pub(crate) fn named_tables(names: &str) -> String {
 }
 
 /// Like [`published_tables`], but only for the [tables with some names](named_tables). It goes up from each of them to
-/// its ancestors, so it costs the same however many other tables and partitions the publication has.
+/// its ancestors, and reads nothing about other tables but their entries in the publication.
 pub(crate) fn published_among(names: &str) -> String {
     format!(
         "WITH RECURSIVE ancestry (relid, ancestor) AS (
@@ -78,7 +78,7 @@ pub(crate) fn published_among(names: &str) -> String {
                  SELECT inhparent FROM pg_inherits WHERE inhrelid = ancestry.ancestor AND {IS_PARTITION_LINK} OFFSET 0) AS link),
          listed AS MATERIALIZED (
              SELECT relid, ancestor,
-                    (SELECT true FROM pg_publication_rel WHERE prrelid = ancestor AND prpubid = p.oid) IS NOT NULL
+                    ancestor IN (SELECT prrelid FROM pg_publication_rel WHERE prpubid = p.oid)
                     OR (SELECT {IS_PUBLISHABLE} AND {of_schema} IS NOT NULL
                         FROM pg_class AS class WHERE class.oid = ancestor) AS is_listed
              FROM ancestry),

@@ -63,7 +63,7 @@ fn random_range(rig: &Rig, random: &mut Random, id: i64, leaf: u32, xids: &[i64]
 }
 
 /// Returns the plain condition that a range has the row `o`.
-fn branch(range: &Range, is_open: bool, also: Option<&str>) -> String {
+fn branch(range: &Range, is_open: bool, since: Option<Timestamp>) -> String {
     let xid = "o.xmin::text::int8";
     let mut conditions = vec![format!("o.tableoid = {} AND {xid} >= {}", range.leaf, range.from_xid)];
     if !is_open {
@@ -74,7 +74,7 @@ fn branch(range: &Range, is_open: bool, also: Option<&str>) -> String {
         conditions.push(format!("EXISTS (SELECT {stored})"));
         conditions.push(format!("hashtextextended({EVENT_ID}, 0) NOT IN (SELECT unnest(unproven_ids) {stored})"));
     }
-    conditions.extend(also.map(str::to_owned));
+    conditions.extend(since.map(|since| format!("o.\"written at\" >= '{}'", since.to_rfc3339())));
     conditions.join(" AND ")
 }
 
@@ -87,7 +87,7 @@ fn the_ranges_of_random_partitions_have_the_same_rows_as_with_a_branch_for_each(
         let random = &mut Random(seed);
         let partitions = if seed < 2 { 1 } else { 2 + random.below(12) };
         rig.sql("TRUNCATE walpost.coverage_range; DROP TABLE IF EXISTS events");
-        rig.sql("CREATE TABLE events (id serial, age int) PARTITION BY HASH (id)");
+        rig.sql(r#"CREATE TABLE events (id serial, "written at" timestamptz) PARTITION BY HASH (id)"#);
         for remainder in 0..partitions {
             rig.sql(&format!(
                 "CREATE TABLE events_{remainder} PARTITION OF events FOR VALUES WITH (MODULUS {partitions}, REMAINDER {remainder})"
@@ -95,9 +95,11 @@ fn the_ranges_of_random_partitions_have_the_same_rows_as_with_a_branch_for_each(
         }
         let mut xids = Vec::new();
         for _ in 0..5 {
-            let insert =
-                "WITH added AS (INSERT INTO events (age) SELECT nullif(n % 3, 0) FROM generate_series(1, 60) AS n)
-                          SELECT pg_current_xact_id()";
+            let insert = r#"WITH added AS (
+                                INSERT INTO events ("written at")
+                                SELECT timestamptz '2000-01-01Z' + nullif(n % 4, 0) * interval '1 microsecond'
+                                FROM generate_series(1, 60) AS n)
+                            SELECT pg_current_xact_id()"#;
             xids.push(rig.value(insert).parse().unwrap());
         }
         let mut ranges = Ranges::default();
@@ -108,9 +110,12 @@ fn the_ranges_of_random_partitions_have_the_same_rows_as_with_a_branch_for_each(
                 id += 1;
                 let range = random_range(&rig, random, id, leaf.parse().unwrap(), &xids);
                 let is_open = random.one_in(2);
-                let also = random.one_in(4).then_some("o.age >= 2");
-                ranges.add(&range, is_open, also.map(str::to_owned));
-                expected += &format!(" OR ({})", branch(&range, is_open, also));
+                let since = random.one_in(4).then(|| Timestamp::from_postgres_micros(random.pick(&[1, 2, 3])));
+                match since {
+                    Some(since) => ranges.add_since(&range, is_open, "written at", since),
+                    None => ranges.add(&range, is_open),
+                }
+                expected += &format!(" OR ({})", branch(&range, is_open, since));
             }
         }
         let actual = ranges.contain_row(EVENT_ID);

@@ -231,7 +231,7 @@ impl<'a> Lister<'a> {
         let mut earliest_xid = i64::MAX;
         for range in self.records.ranges_in_scope(self.outbox) {
             if range.is_of(leaf) && range.is_complete {
-                earlier.add(&range, false, None);
+                earlier.add(&range, false);
                 replaced.extend(range.id);
                 earliest_xid = earliest_xid.min(range.from_xid);
             }

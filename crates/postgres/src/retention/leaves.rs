@@ -57,7 +57,7 @@ CROSS JOIN LATERAL (SELECT xmin FROM pg_attribute WHERE attrelid = c.oid AND att
 LEFT JOIN LATERAL (SELECT xmin FROM pg_attribute WHERE attrelid = c.reltoastrelid AND attnum = -1 LIMIT 1) AS toast ON true,
 LATERAL (SELECT coalesce(toast.xmin, c.xmin) AS rewriter,
                 coalesce((SELECT xmin FROM pg_class WHERE oid = c.reltoastrelid), c.xmin) AS refiler,
-                EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid OFFSET 0) AS is_listed) AS derived
+                c.oid IN (SELECT prrelid FROM pg_publication_rel) AS is_listed) AS derived
 ORDER BY c.oid";
 
 const MATCHING_FILES: &str = "

@@ -87,7 +87,7 @@ pub async fn other_relays(
 async fn has_not_missed(session: &Session, relay: &str, table: &Table, id_column: &str) -> Result<String, Error> {
     let mut ranges = Ranges::default();
     for range in stored_ranges(session, relay).await?.iter().flatten().filter(|range| range.outbox == table.id) {
-        ranges.add(range, false, None);
+        ranges.add(range, false);
     }
     if ranges.is_empty() {
         return Ok("true".to_owned());

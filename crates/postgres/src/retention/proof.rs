@@ -94,11 +94,11 @@ impl Proof {
             let derived = period.and_then(|period| Range::derive(outbox, leaf, period, stored));
             for range in stored.iter().filter(|range| range.is_of(leaf)).chain(&derived) {
                 let is_open = period.is_some_and(|period| range.is_open(leaf, period));
-                let mut is_new_row = None;
-                if !range.is_complete {
-                    is_new_row = Some(is_not_an_old_row(session, range, table, zone).await?);
+                if range.is_complete || !may_have_old_rows(session, range, table).await? {
+                    ranges.add(range, is_open);
+                } else if let Time::Column(column) = &table.time {
+                    ranges.add_since(range, is_open, column, latest_until(session, range.began_at, zone).await?);
                 }
-                ranges.add(range, is_open, is_new_row);
             }
         }
         let is_covered = ranges.contain_row(&event_id(id_column));
@@ -132,25 +132,17 @@ impl Proof {
     }
 }
 
-/// Returns a condition that excludes the unproven rows that a range could not list. An update, a rewrite or a
-/// wraparound can move their transaction IDs into the range, but leaves their time as it is.
+/// Returns whether an incomplete range may have unproven rows that it could not list. An update, a rewrite or a
+/// wraparound can move their transaction IDs into the range, but leaves their time as it is. Only that time can then
+/// exclude them, and without a time column the range proves nothing.
 ///
 /// The statistics can rule out all three, but they arrive up to ten seconds late. So they decide only where there is no
 /// time column, and for a period from before there were lists.
-async fn is_not_an_old_row(
-    session: &Session,
-    range: &Range,
-    table: &Table,
-    zone: Option<&str>,
-) -> Result<String, Error> {
-    let has_time = table.time != Time::Commit;
-    if (range.is_migrated || !has_time) && !may_have_new_xids(session, range).await? {
-        return Ok("true".to_owned());
+async fn may_have_old_rows(session: &Session, range: &Range, table: &Table) -> Result<bool, Error> {
+    if range.is_migrated || table.time == Time::Commit {
+        return may_have_new_xids(session, range).await;
     }
-    if !has_time {
-        return Ok("false".to_owned());
-    }
-    Ok(table.time.compared(">=", latest_until(session, range.began_at, zone).await?))
+    Ok(true)
 }
 
 // A crash resets the statistics. A rewrite, like most other DDL, gives the table's pg_class row a new xmin.

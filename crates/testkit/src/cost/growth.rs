@@ -124,7 +124,7 @@ impl Grown {
             Work::Start => self.start().and_then(|(relay, cost)| Ok(relay.stop(LIMIT).map(|_| cost)?)),
             Work::Idle => self.idle(),
             Work::Status => self.command("status", "[slot_inactive]"),
-            Work::Check => self.command("check", "ok: PostgreSQL"),
+            Work::Check => self.command("check", "[wal_retention_unlimited]"),
             Work::Explain => self.explain(),
             Work::Replay => self.command("replay --since 1h --include-unproven", "dry run"),
             Work::Prune => self.prune(),

@@ -221,6 +221,8 @@ fn daily_partitions(count: u32) -> String {
              FOR day IN SELECT current_date + 2 - n FROM generate_series({count}, 1, -1) AS n LOOP
                  EXECUTE format('CREATE TABLE IF NOT EXISTS outbox_%s PARTITION OF outbox FOR VALUES FROM (%L) TO (%L)',
                                 to_char(day, 'YYYYMMDD'), day, day + 1);
+                 EXECUTE format('ALTER TABLE outbox_%s OWNER TO %s', to_char(day, 'YYYYMMDD'),
+                                (SELECT relowner::regrole FROM pg_class WHERE oid = 'outbox'::regclass));
              END LOOP;
          END $$"
     )

@@ -121,7 +121,7 @@ static NAMED: LazyLock<String> = LazyLock::new(|| {
         "SELECT prrelid FROM pg_publication_rel WHERE p.puballtables AND prpubid = p.oid
          UNION ALL
          SELECT relid FROM ({}) AS candidate
-         WHERE NOT p.puballtables AND (SELECT true FROM pg_publication_rel WHERE prrelid = relid AND prpubid = p.oid)",
+         WHERE NOT p.puballtables AND (relid IN (SELECT prrelid FROM pg_publication_rel WHERE prpubid = p.oid)) IS TRUE",
         named_tables("$2::text[]")
     );
     let tables = published_among("$2::text[]");
@@ -228,7 +228,7 @@ pub async fn publications_around(
 }
 
 /// Unstable. Like [`publications`], but lists only the tables with these distinct, unqualified names, and the exceptions
-/// of a publication for all tables. Other tables cost nothing, so a relay can repeat it.
+/// of a publication for all tables. Other tables cost very little, so a relay can repeat it.
 #[doc(hidden)]
 pub async fn publications_limited_to(
     session: &Session,
