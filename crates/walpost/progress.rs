@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle, WeakProgressBar};
 
+/// Work that ends sooner shows no bar, so that a quick command does not flicker.
+const DELAY: Duration = Duration::from_millis(500);
+
 thread_local! {
     static IS_HIDDEN: Cell<bool> = const { Cell::new(false) };
     static LATEST: RefCell<Option<WeakProgressBar>> = const { RefCell::new(None) };
@@ -37,14 +40,23 @@ pub(crate) fn wait(action: &'static str) -> ProgressBar {
 }
 
 fn show(bar: ProgressBar, action: &'static str, template: &str) -> ProgressBar {
-    if IS_HIDDEN.get() {
-        bar.set_draw_target(ProgressDrawTarget::hidden());
-    }
+    let is_visible = !bar.is_hidden() && !IS_HIDDEN.get();
+    bar.set_draw_target(ProgressDrawTarget::hidden());
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     let bar = bar.with_style(style).with_message(action).with_finish(ProgressFinish::AndClear);
-    if !bar.is_hidden() {
-        bar.enable_steady_tick(Duration::from_millis(200));
+    if is_visible {
         LATEST.set(Some(bar.downgrade()));
+        let weak = bar.downgrade();
+        // Without the thread, the work only goes on without a bar.
+        let _ = std::thread::Builder::new().spawn(move || reveal_later(&weak));
     }
     bar
+}
+
+fn reveal_later(bar: &WeakProgressBar) {
+    std::thread::sleep(DELAY);
+    if let Some(bar) = bar.upgrade() {
+        bar.set_draw_target(ProgressDrawTarget::stderr());
+        bar.enable_steady_tick(Duration::from_millis(200));
+    }
 }

@@ -46,7 +46,7 @@ impl Case {
         self.shape == Shape::TablesInSchema
     }
 
-    /// Measures both sizes at once, each on a server of its own. The results are counts, which no load can change.
+    /// Measures both sizes at once, each on a server of its own. The results are counts, which load hardly changes.
     pub(crate) fn measure(self, testbed: &Testbed) -> Result<Vec<Comparison>> {
         let program = testbed.program(Contestant::Kafka);
         let kafka = testbed.kafka.endpoint();

@@ -4,6 +4,12 @@ use walpost_testkit::ordinary::{Mode, ROUTE};
 
 use super::{prepare, shell};
 
+/// Returns what stays on the terminal. A progress bar erases its line before the text begins.
+fn without_progress(output: &str) -> String {
+    let shown: Vec<&str> = output.lines().map(|line| line.rsplit("\x1b[2K").next().unwrap()).collect();
+    shown.join("\n")
+}
+
 #[test]
 fn reports_are_coloured_and_wrapped() {
     let shop = prepare(Mode::Wal);
@@ -17,6 +23,7 @@ fn reports_are_coloured_and_wrapped() {
                 ))
                 .output
         });
+        let [coloured, plain] = [coloured, plain].map(|output| without_progress(&output));
         assert!(coloured.contains('\x1b') && !plain.contains('\x1b'), "{coloured}\n{plain}");
         let mut prose =
             plain.lines().filter(|line| !line.trim_start().starts_with("kafka-") && !line.starts_with("hint: kafka-"));
@@ -42,9 +49,8 @@ fn previews_fit_the_terminal() {
         let output =
             shell.run(&format!("NO_COLOR=1 script -qc 'stty cols 80 rows 24; walpost {command}' /dev/null")).output;
         assert!(!output.contains("Usage:") && !output.trim().is_empty(), "{output}");
-        // The spinner erases its line before the text begins.
-        let shown = output.lines().map(|line| line.rsplit("\x1b[2K").next().unwrap());
-        let mut prose = shown.filter(|line| !line.trim_start().starts_with("walpost "));
+        let shown = without_progress(&output);
+        let mut prose = shown.lines().filter(|line| !line.trim_start().starts_with("walpost "));
         assert!(prose.all(|line| line.chars().count() <= 80), "{output}");
     }
 }

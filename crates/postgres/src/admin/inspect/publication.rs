@@ -145,8 +145,7 @@ fn publications_sql(extent: &Extent<'_>) -> String {
     format!(
         "SELECT p.oid, pubname::text AS publication, puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot,
                 p.xmin::text::int8 AS writer, CASE WHEN part = 'publication' THEN to_jsonb(p)::text END AS settings,
-                part, c.oid AS relation, (SELECT nspname::text FROM pg_namespace WHERE oid = c.relnamespace) AS schema,
-                c.relname::text AS name, row_filter,
+                part, c.oid AS relation, n.nspname::text AS schema, c.relname::text AS name, row_filter,
                 nullif(concat_ws(' ', row_filter, to_jsonb(r) ->> 'prattrs'), '') AS restriction,
                 CASE WHEN part = 'table' AND {has_details}
                      THEN ARRAY(SELECT DISTINCT member FROM {members_of} ORDER BY 1) END AS members,
@@ -164,8 +163,8 @@ fn publications_sql(extent: &Extent<'_>) -> String {
              UNION ALL
              SELECT 'table', relid FROM ({tables}) AS published) AS parts (part, relid)
          LEFT JOIN LATERAL (SELECT oid, relname, relnamespace FROM pg_class WHERE oid = parts.relid LIMIT 1) AS c ON true
-         LEFT JOIN LATERAL (SELECT * FROM pg_publication_rel
-                            WHERE part = 'table' AND prpubid = p.oid AND prrelid = c.oid LIMIT 1) AS r ON true
+         LEFT JOIN pg_namespace AS n ON n.oid = c.relnamespace
+         LEFT JOIN pg_publication_rel AS r ON part = 'table' AND r.prpubid = p.oid AND r.prrelid = c.oid
          -- Before PostgreSQL 15, the catalog lacks prqual and prattrs, and their names then refer to the outer NULLs.
          LEFT JOIN LATERAL (
              SELECT own.* FROM (SELECT (SELECT typdefaultbin FROM pg_type WHERE oid = 'bool'::regtype) AS prqual,
