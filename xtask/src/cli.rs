@@ -9,10 +9,10 @@ Benchmark options:
   --only A,B         Run only these workloads: singles, fifties, 2kb, 20kb, other-wal,
                      one-transaction, 20-topics, 500-topics, shards, table, kill, latency-500,
                      latency-5000, other-wal-live, bulk-load, bulk-load-all-tables, network,
-                     network-latency, cluster, instructions, contracts, deferral, database, fill,
-                     soak, destinations, poll-drain, poll-10-keys, poll-sent-rows, poll-latency,
-                     poll-idle. poll selects the last five, and readme selects the README's
-                     workloads for one broker
+                     network-latency, cluster, instructions, contracts, deferral, database, growth,
+                     fill, soak, destinations, poll-drain, poll-10-keys, poll-sent-rows,
+                     poll-latency, poll-idle. poll selects the last five, and readme selects the
+                     README's workloads for one broker
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka, deferring,
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,

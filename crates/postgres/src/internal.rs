@@ -88,10 +88,10 @@ pub mod history {
 
 /// The rows and the changes that `tail` and `replay` read.
 pub mod stored {
+    pub use crate::column_search::{ColumnSearch, ValueSearch};
     pub use crate::poll::arrivals::Arrivals;
     pub use crate::row_state::StateSql;
     pub use crate::snapshot::row_reader::*;
-    pub use crate::snapshot::search::{ColumnSearch, ValueSearch};
     pub use crate::snapshot::stored::*;
     pub use crate::snapshot::writers::Writers;
     pub use crate::wal::temporary::follower::Follower;

@@ -15,9 +15,11 @@
 
 pub mod admin;
 pub mod backfill;
+mod bounds;
 mod catalog_sql;
 pub mod checkpoint;
 pub mod client;
+mod column_search;
 mod compat;
 mod continuity;
 mod destination;

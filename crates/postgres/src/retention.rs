@@ -16,7 +16,6 @@
 //! it calls functions in the schema `walpost` that run as the owner.
 
 pub(crate) mod attachments;
-pub(crate) mod bounds;
 pub mod coverage;
 pub(crate) mod dormant;
 pub(crate) mod leaves;

@@ -22,6 +22,7 @@
 //!
 //! This module does not check whether rows were deleted. See [`repair`](crate::admin::repair) for that.
 
+pub(crate) mod comparison;
 pub(crate) mod gap;
 pub(crate) mod held;
 pub(crate) mod local_time;
@@ -31,7 +32,6 @@ mod reader;
 pub(crate) mod row_reader;
 mod rows;
 mod scan;
-pub(crate) mod search;
 pub(crate) mod stored;
 pub(crate) mod writers;
 

@@ -13,13 +13,13 @@ use walpost_core::table::TableName;
 use super::RecordStore;
 use super::apply::{RANGE_COLUMNS, has_id};
 use crate::admin::inspect;
+use crate::bounds::Bounds;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 use crate::dlq::deferred::unlisted_entries;
 use crate::json_fields::event_id;
 use crate::objects::RelayTable;
-use crate::retention::bounds::Bounds;
 use crate::retention::range::{Ranges, hashed};
 use crate::xid;
 

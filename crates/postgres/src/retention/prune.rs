@@ -7,7 +7,6 @@ use walpost_core::internal::continuity::{self, OutboxFacts};
 use walpost_core::internal::rows::{Facts, Reason, State};
 use walpost_core::time::Timestamp;
 
-use super::bounds::Bounds;
 use super::coverage::Period;
 use super::event_id;
 use super::leaves::leaves;
@@ -15,6 +14,7 @@ use super::other_relays::OtherRelay;
 use super::partitions::Partition;
 use super::proof::{Confirmed, Proof};
 use super::side_effects::SideEffects;
+use crate::bounds::Bounds;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Results, Session, field};

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use walpost_core::internal::continuity::Range;
 use walpost_core::time::Timestamp;
 
-use super::bounds::{MAX_LEAVES, array};
+use crate::bounds::{MAX_LEAVES, array};
 use crate::client::identifier::quote_identifier;
 use crate::xid;
 

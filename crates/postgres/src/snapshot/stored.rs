@@ -4,17 +4,17 @@ use walpost_core::internal::rows::Reason;
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
 use walpost_core::time::Timestamp;
 
+use super::comparison::Comparison;
 use super::local_time::{earliest_from, latest_until};
 use super::reader;
 use super::row_reader::{RowReader, StoredRows};
-use super::search::Comparison;
 use super::writers::Writers;
 use super::{Table, Time, encoded, micros};
+use crate::bounds::Bounds;
 use crate::client::error::{Error, Phase};
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{Session, field};
 use crate::json_fields::{self, event_id};
-use crate::retention::bounds::Bounds;
 use crate::row_state::StateSql;
 use crate::xid;
 

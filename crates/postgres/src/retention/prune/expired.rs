@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use super::Pruner;
 use super::batch::Batch;
+use crate::bounds::{Bounds, MAX_LEAVES};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::field;
-use crate::retention::bounds::{Bounds, MAX_LEAVES};
 
 /// A row that was found.
 #[derive(Debug)]

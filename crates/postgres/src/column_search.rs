@@ -7,10 +7,11 @@ use walpost_core::table::TableName;
 
 use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
-use crate::client::identifier::{quote_literal, quote_table};
+use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field, table_name};
 use crate::erased::{hash_sql, may_read};
 use crate::json_fields;
+use crate::snapshot::comparison::Comparison;
 
 /// The most tables and partitions that one statement reads. It locks them and their indexes, and all sessions share
 /// the server's lock table.
@@ -19,50 +20,6 @@ const RELATIONS_TOGETHER: i64 = 250;
 /// A statement holds the locks of some tables while it waits for another. It gives up well within the default
 /// `deadlock_timeout`, so that the server never cancels a migration because of it.
 const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '200ms'";
-
-/// How to compare a column with a text.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Comparison {
-    /// In the column's own type, which an index needs.
-    InOwnType,
-    /// No value of that type has this text.
-    Impossible,
-    /// With the value's text, for a JSON field or a type without an equality operator.
-    AsText,
-}
-
-impl Comparison {
-    /// Asks the server how a column of this type can be compared with a text.
-    pub(super) async fn choose(session: &Session, type_name: &str, value: &str) -> Result<Self, Error> {
-        let literal = quote_literal(value);
-        match session.query(&format!("SELECT {literal}::{type_name} = {literal}::{type_name}"), &[]).await {
-            Ok(_) => Ok(Self::InOwnType),
-            Err(error) if error.sqlstate().is_some_and(|state| state.starts_with("22")) => Ok(Self::Impossible),
-            Err(Error::Server { .. }) => Ok(Self::AsText),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Returns the condition on the row `o`.
-    pub(super) fn condition(self, path: &str, value: &str) -> String {
-        let expression = json_fields::expression("o.", path);
-        let literal = quote_literal(value);
-        match self {
-            Self::InOwnType => format!("{expression} = {literal}"),
-            Self::Impossible => "false".to_owned(),
-            Self::AsText => format!("format('%s', {expression}) = {literal}"),
-        }
-    }
-
-    /// Returns whether the server must read all rows.
-    pub(super) fn needs_scan(self, is_indexed: bool) -> bool {
-        match self {
-            Self::InOwnType => !is_indexed,
-            Self::Impossible => false,
-            Self::AsText => true,
-        }
-    }
-}
 
 /// A table that the role can read, and the column or JSON field to look at.
 #[derive(Debug)]

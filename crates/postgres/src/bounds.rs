@@ -73,7 +73,7 @@ impl Bounds {
 }
 
 /// Returns an array literal, which takes its type from the value that it is compared with.
-pub(super) fn array(numbers: &[impl ToString]) -> String {
+pub(crate) fn array(numbers: &[impl ToString]) -> String {
     let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();
     format!("'{{{}}}'", numbers.join(","))
 }
