@@ -23,9 +23,16 @@ impl fmt::Display for Growth {
         for (case, comparisons) in &self.cases {
             table(f, &[&case.to_string(), "statements", "buffers", "MB of a backend"], comparisons.iter().map(row))?;
         }
-        let shown = ["date", "commit", "machine", "PostgreSQL"];
-        let facts = self.facts.iter().filter(|(name, _)| shown.contains(&name.as_str()));
-        table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name.clone(), fact.clone()]))
+        let mut facts = Vec::new();
+        for (name, fact) in &self.facts {
+            match name.as_str() {
+                "date" | "commit" | "machine" => facts.push(vec![name.clone(), fact.clone()]),
+                // The settings after the version are those of the other workloads' server.
+                "PostgreSQL" => facts.push(vec![name.clone(), fact.split(';').next().unwrap_or_default().to_owned()]),
+                _ => {}
+            }
+        }
+        table(f, &["environment", "details"], facts.into_iter())
     }
 }
 
