@@ -9,10 +9,8 @@ WORKDIR /src
 COPY . .
 # `dist` is the fastest at run time. Compose passes `release`, which compiles much sooner.
 ARG PROFILE=dist
-# The caches keep the downloaded and the compiled dependencies for the next build.
-RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
-    --mount=type=cache,id=walpost-target,target=/src/target,sharing=locked \
-    cargo build --profile "$PROFILE" --locked --package walpost --features vendored,all-destinations,msk-iam,library-tls \
+# This step has no cache mount, because that needs Buildx, and could serve the binary of another checkout.
+RUN cargo build --profile "$PROFILE" --locked --package walpost --features vendored,all-destinations,msk-iam,library-tls \
     && strip -o walpost "target/$PROFILE/walpost" \
     && cargo xtask notices > NOTICES
 

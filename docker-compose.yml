@@ -11,7 +11,7 @@
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:9092 \
 #     --topic outbox.event.order --from-beginning --property print.key=true --property print.headers=true
 #
-# This file needs Compose 2.23.1 or later.
+# This file needs Compose 2.23.1 or later, and the build needs 4 GB of memory.
 #
 # `docker compose --profile monitoring up --build` adds Prometheus (http://127.0.0.1:9090) and Grafana
 # (http://127.0.0.1:3000). PROMETHEUS_PORT and GRAFANA_PORT change their ports.
@@ -47,7 +47,8 @@ services:
       KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: 1
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: 1
     healthcheck:
-      test: ["CMD", "/opt/kafka/bin/kafka-topics.sh", "--bootstrap-server", "kafka:9092", "--list"]
+      # Kafka's own tools would start a JVM for each probe.
+      test: ["CMD", "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9092"]
       interval: 5s
       retries: 20
 
@@ -112,6 +113,7 @@ configs:
 
       [[outbox]]
       table = "public.outbox"
+      layout = "debezium"
       topic = "outbox.event.{route}"
       type_header = "eventType"
 
@@ -123,6 +125,8 @@ configs:
 
       [sink.kafka]
       "bootstrap.servers" = "kafka:9092"
+      # Set "lz4" to save bandwidth, once all consumers can read it.
+      "compression.type" = "none"
 
       [sink.topic_creation]
       "default.partitions" = 3

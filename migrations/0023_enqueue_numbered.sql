@@ -17,8 +17,8 @@ DECLARE
     jsonb_model regprocedure := coalesce(to_regprocedure(new_jsonb), old_jsonb);
     json_model regprocedure := coalesce(to_regprocedure(new_json), old_json, jsonb_model);
     -- These find a function's table, and the name under which it stores its numbers.
-    table_pattern text := 'INSERT INTO (".*?") [(]';
-    counter_pattern text := '(?<=AS counter VALUES [(]'')[^'']+';
+    table_pattern text := 'INSERT INTO (("[^"]*")+[.]("[^"]*")+) [(]';
+    counter_pattern text := 'AS counter VALUES [(]''([^'']+)';
     counter_name text;
     abandoned text;
     form record;
@@ -91,7 +91,7 @@ BEGIN
     ELSIF numbered AND not_before IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: a numbered event cannot have not_before',
             DETAIL = 'Later events of its aggregate would overtake it.';
-    ELSIF numbered AND headers ? 'sequence' THEN
+    ELSIF numbered AND jsonb_exists(headers, 'sequence') THEN
         RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: headers of a numbered event has a sequence',
             HINT = 'Remove it with headers - ''sequence''.';
     ELSIF bytes > max_bytes THEN
@@ -139,8 +139,10 @@ SELECT substring(prosrc FROM counter_pattern) INTO counter_name FROM unnest(earl
 WHERE prosrc ~ counter_pattern AND (oid = jsonb_model OR to_regclass(substring(prosrc FROM table_pattern)) = outbox)
 ORDER BY oid IS DISTINCT FROM jsonb_model, oid;
 IF counter_name <> 'walpost.enqueue' THEN
-    EXECUTE regexp_replace(pg_get_functiondef(to_regprocedure(new_jsonb)), counter_pattern, counter_name);
-    EXECUTE regexp_replace(pg_get_functiondef(to_regprocedure(new_json)), counter_pattern, counter_name);
+    EXECUTE regexp_replace(pg_get_functiondef(to_regprocedure(new_jsonb)), counter_pattern,
+        'AS counter VALUES (''' || counter_name);
+    EXECUTE regexp_replace(pg_get_functiondef(to_regprocedure(new_json)), counter_pattern,
+        'AS counter VALUES (''' || counter_name);
 ELSIF counter_name IS NULL AND has_table_privilege('walpost.sequence', 'SELECT') THEN
     SELECT function_name INTO abandoned FROM (SELECT DISTINCT function_name FROM walpost.sequence) AS counters
     WHERE NOT EXISTS (SELECT FROM walpost.sequence WHERE function_name = 'walpost.enqueue')

@@ -24,7 +24,7 @@ use std::time::Duration;
 pub(crate) use context::{Context, Position};
 use futures_util::future::join_all;
 pub(crate) use rows::shared_ids;
-pub(crate) use setup::{exposed_dead_letters, marker_indexes};
+pub(crate) use setup::{exposed_dead_letters, exposed_outboxes, marker_indexes};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_postgres::Error as PostgresError;
@@ -166,6 +166,7 @@ list! {
     poll::progress: Poll, Health, [Check, Status];
     records::tables: Database, Role, [Check, Status, Relay];
     setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start];
+    setup::exposed_outboxes: Database, Setup, [Check, Status, Start];
     setup::foreign_code: Database, Role, [Check, Status, Start];
     setup::marker_indexes: Database, Setup, [Check, Status, Relay];
     records::changes: Database, Setup, [Check, Status];
@@ -183,7 +184,7 @@ list! {
     rows::asynchronous_writers: Database, Advice, [Check, Start];
     rows::costs: Database, Advice, [Check];
     servers::http_address: Host, Setup, [Check];
-    servers::constant_headers: Host, Setup, [Check, Takeover];
+    servers::constant_headers: Host, Setup, [Check];
     servers::broker_login: Broker, Setup, [Takeover];
     servers::destination: Broker, Advice, [Check, Start];
     servers::transactions: Broker, Setup, [Check, Start];

@@ -16,6 +16,7 @@ mod import;
 mod leading_config;
 mod reference;
 mod repair;
+mod setup;
 #[cfg(test)]
 mod suggested_commands;
 mod tables;
@@ -32,17 +33,21 @@ use execute::{
 };
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
-use walpost_postgres::internal::continuity::PublicationChange;
 
+use crate::config::Purpose;
 use crate::exit::Exit;
 use crate::operations::destination;
-use crate::operations::wanted::Extras;
 use crate::{commands, config, debezium, output, telemetry};
 
 const CONFIG_NEW_EXAMPLES: &str = "\
 Examples:
-  walpost config new --url postgres://walpost@db/shop --brokers kafka:9092 > walpost.toml
-  walpost config new --url postgres://walpost@db/shop --sink stdout > walpost.toml";
+  walpost config new --layout debezium --url postgres://walpost@db/shop --brokers kafka:9092 > walpost.toml
+  walpost config new --layout debezium --url postgres://walpost@db/shop --sink stdout > walpost.toml";
+
+const CONFIG_SQL_EXAMPLES: &str = "\
+Examples:
+  walpost config sql --short --with-outbox --grant-to walpost > outbox.up.sql
+  walpost config sql --short --with-outbox --down > outbox.down.sql";
 
 const EXAMPLES: &str = "\
 Options:
@@ -50,7 +55,7 @@ Options:
   -V, --version  Print version
 
 Examples:
-  walpost config new --url postgres://localhost/app --sink stdout > walpost.toml
+  walpost config new --layout debezium --url postgres://localhost/app --sink stdout > walpost.toml
   walpost init --with-outbox
   walpost run
 
@@ -78,7 +83,7 @@ enum Command {
     /// Creates whatever is missing, in this order: the relay's tables, the publication, the replication slot, and the
     /// first checkpoint. Existing objects and their owners are kept, so it is safe to run again, for example after
     /// adding an outbox.
-    Init(Init),
+    Init(setup::Init),
     /// Check that the relay can run; changes nothing
     Check(ConfigFile),
     /// Show, move, copy or delete the stored position
@@ -244,108 +249,6 @@ struct Status {
     watch: bool,
 }
 
-#[derive(Debug, Args)]
-struct Init {
-    #[command(flatten)]
-    setup: Setup,
-    /// Print the SQL that is still needed, without running it
-    ///
-    /// For a migration, use `walpost config sql`.
-    #[arg(long, conflicts_with_all = ["retire", "accept_gap"])]
-    dry_run: bool,
-    /// Only let the relay skip this table, which you have removed from the file
-    #[arg(long, value_name = "TABLE", conflicts_with_all = SETUP_OPTIONS)]
-    retire: Option<dlq::Outbox>,
-    /// Only stop reporting the rows of this outbox that have missed the stream
-    #[arg(long, value_name = "TABLE", conflicts_with_all = SETUP_OPTIONS, conflicts_with = "retire")]
-    accept_gap: Option<dlq::Outbox>,
-    /// Only change the publication, while the relay keeps running
-    ///
-    /// The same transaction records that no row was skipped, so walpost reports no gap. Add --dry-run for the SQL.
-    #[arg(long, value_name = "CHANGE", conflicts_with_all = SETUP_OPTIONS, conflicts_with_all = ["retire", "accept_gap"])]
-    alter_publication: Option<Alteration>,
-    /// Confirm that the reader of this other slot does not use the publication
-    ///
-    /// PostgreSQL does not store which publications a slot reads, so --alter-publication refuses beside such a slot.
-    /// Repeat the option for each one.
-    #[arg(long, value_name = "SLOT", requires = "alter_publication")]
-    unaffected_slot: Vec<String>,
-}
-
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum Alteration {
-    /// Replace FOR ALL TABLES with the inserts into the outboxes
-    OnlyOutboxes,
-    /// Publish the inserts into all tables, as a table pattern needs
-    AllTables,
-    /// Stop publishing updates, deletes and truncates
-    OnlyInserts,
-    /// Publish a partition's rows under the name of its root table
-    ViaRoot,
-}
-
-impl From<Alteration> for PublicationChange {
-    fn from(alteration: Alteration) -> Self {
-        match alteration {
-            Alteration::OnlyOutboxes => Self::OnlyOutboxes,
-            Alteration::AllTables => Self::AllTables,
-            Alteration::OnlyInserts => Self::OnlyInserts,
-            Alteration::ViaRoot => Self::ViaRoot,
-        }
-    }
-}
-
-impl Init {
-    async fn run(&self, settings: config::Settings) -> commands::Outcome {
-        if let Some(table) = &self.retire {
-            return commands::retire(settings, table.0.clone()).await;
-        }
-        if let Some(table) = &self.accept_gap {
-            return commands::accept_gap(settings, table.0.clone()).await;
-        }
-        if let Some(change) = self.alter_publication {
-            return commands::alter_publication(settings, change.into(), &self.unaffected_slot, self.dry_run).await;
-        }
-        commands::init_with(settings, self.setup.extras(), self.dry_run).await
-    }
-}
-
-const SETUP_OPTIONS: [&str; 5] = ["partitioned", "with_outbox", "with_coverage", "with_enqueue", "grant_to"];
-
-#[derive(Debug, Args)]
-#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
-struct Setup {
-    #[command(flatten)]
-    config: ConfigFile,
-    /// Also create the outbox tables, with the default columns
-    #[arg(long)]
-    with_outbox: bool,
-    /// Partition the new outbox tables by day; the relay maintains the partitions
-    #[arg(long, requires = "with_outbox")]
-    partitioned: bool,
-    /// Allow `walpost prune`, even without [retention]
-    ///
-    /// Creates the table walpost.coverage, on which pruning relies, if it is missing. With --grant-to, the role may
-    /// also delete outbox rows.
-    #[arg(long = "with-prune", visible_alias = "with-coverage")]
-    with_coverage: bool,
-    /// Create or replace the SQL function walpost.enqueue for the first outbox
-    ///
-    /// Each further outbox with an enqueue_function gets its own. In poll mode, a new table gets the function anyway.
-    #[arg(long)]
-    with_enqueue: bool,
-    /// Grant this existing role everything that the relay needs
-    #[arg(long, value_name = "ROLE")]
-    grant_to: Option<String>,
-}
-
-impl Setup {
-    fn extras(&self) -> Extras {
-        let Self { partitioned: is_partitioned, with_outbox, with_coverage, with_enqueue, .. } = *self;
-        Extras { with_outbox, is_partitioned, with_coverage, with_enqueue, grant_to: self.grant_to.clone() }
-    }
-}
-
 /// Parses a number with a unit, such as `90s`.
 fn duration(text: &str) -> Result<Duration, String> {
     let millis = config::spelling::duration_millis(text).ok_or("expected a number with a unit: 90s, 5m, 2h or 1d")?;
@@ -438,12 +341,13 @@ enum Config {
         #[arg(long)]
         without_secrets: bool,
     },
-    /// Print the SQL of `walpost init` as one migration; connects to nothing
+    /// Print a migration that sets up the database; connects to nothing
     ///
-    /// The SQL runs in one transaction, and can run twice. It leaves the slot, and the columns and indexes of an
+    /// Use --short for a database's first outbox. Without it, the SQL also has the relay's own tables and functions,
+    /// and can run twice. Either form runs in one transaction, and leaves the slot, and the columns and indexes of an
     /// existing table, to `walpost init`. See docs/migrations.md.
-    #[command(after_long_help = "Example:\n  walpost config sql --with-outbox --grant-to walpost > V2__walpost.sql")]
-    Sql(Setup),
+    #[command(after_long_help = CONFIG_SQL_EXAMPLES)]
+    Sql(setup::Sql),
     /// Print the configuration reference as Markdown
     #[command(hide = true)]
     Reference,
@@ -506,8 +410,8 @@ fn perform(command: Command) -> Exit {
             }
             if drain { commands::drain(settings).await } else { commands::run(settings, until).await }
         }),
-        Command::Init(init) => with_settings(&init.setup.config, |settings| init.run(settings)),
-        Command::Check(config) => with_settings(&config, commands::check),
+        Command::Init(init) => with_settings(Purpose::Routing, &init.setup.config, |settings| init.run(settings)),
+        Command::Check(config) => with_settings(Purpose::Relay, &config, commands::check),
         Command::Checkpoint(action) => {
             let (config, action) = match action {
                 Checkpoint::Show(config) => (config, commands::Checkpoint::Show),
@@ -515,12 +419,14 @@ fn perform(command: Command) -> Exit {
                 Checkpoint::Forget(config) => (config, commands::Checkpoint::Forget),
                 Checkpoint::Copy(Copy { config, to }) => (config, commands::Checkpoint::Copy(to.0)),
             };
-            inspecting(&config, |settings| commands::checkpoint(settings, action))
+            let is_to_kafka = action == commands::Checkpoint::Copy(commands::Target::Kafka);
+            let purpose = if is_to_kafka { Purpose::KafkaInspection } else { Purpose::Inspection };
+            with_settings(purpose, &config, |settings| commands::checkpoint(settings, action))
         }
         Command::Repair(repair) => repair.perform(),
-        Command::Prune(prune) => with_options(prune.into_options(), commands::prune),
-        Command::Tail(tail) => with_options(tail.into_options(), commands::tail),
-        Command::Replay(replay) => with_options(replay.into_options(), commands::replay),
+        Command::Prune(prune) => with_options(Purpose::Routing, prune.into_options(), commands::prune),
+        Command::Tail(tail) => with_options(Purpose::Routing, tail.into_options(), commands::tail),
+        Command::Replay(replay) => with_options(Purpose::Sending, replay.into_options(), commands::replay),
         Command::Explain(explain) => {
             let (config, options) = explain.into_options();
             inspecting(&config, |settings| commands::explain(settings, options))
@@ -531,10 +437,12 @@ fn perform(command: Command) -> Exit {
         }
         Command::Remove { config, options } => inspecting(&config, |settings| commands::remove(settings, options)),
         Command::Archive(archive) => finish(async move { archive.run() }),
-        Command::Reconcile(reconcile) => with_options(reconcile.into_options(), commands::reconcile),
+        Command::Reconcile(reconcile) => with_options(Purpose::Sending, reconcile.into_options(), commands::reconcile),
         #[cfg(feature = "kafka")]
-        Command::Shadow(shadow) => with_options(shadow.into_options(), commands::shadow),
-        Command::Status(Status { config, watch: true, .. }) => without_database(&config, commands::watch),
+        Command::Shadow(shadow) => with_options(Purpose::Sending, shadow.into_options(), commands::shadow),
+        Command::Status(Status { config, watch: true, .. }) => {
+            without_database(Purpose::Watching, &config, commands::watch)
+        }
         Command::Status(Status { config, json, .. }) => {
             let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
             inspecting(&config, |settings| commands::status(settings, form))
@@ -551,9 +459,9 @@ fn perform(command: Command) -> Exit {
             inspecting(&config, |settings| commands::erase(settings, options))
         }
         Command::Config(Config::New(new)) => finish(commands::config_new(new.into_options())),
-        Command::Config(Config::Sql(setup)) => {
-            execute::with_settings_for(config::Purpose::Migration, &setup.config, async |settings| {
-                commands::config_sql(&settings, &setup.extras())
+        Command::Config(Config::Sql(sql)) => {
+            without_database(Purpose::Migration, &sql.setup.config, async |settings| {
+                commands::config_sql(&settings, &sql.setup.extras(), sql.migration())
             })
         }
         Command::Config(Config::Check { config, without_secrets }) => check_config(&config.path, without_secrets),

@@ -49,8 +49,8 @@ mod wait;
 
 pub use check::check;
 pub use checkpoint::{Checkpoint, Target, checkpoint};
-pub(crate) use config_new::{NewConfig, NewSink, config_new};
-pub(crate) use config_sql::config_sql;
+pub(crate) use config_new::{NewConfig, NewLayout, NewSink, config_new};
+pub(crate) use config_sql::{Migration, config_sql};
 pub(crate) use contract::check_contracts;
 pub(crate) use dlq::dlq_with;
 pub(crate) use dlq::erase::{Erase, erase};

@@ -16,6 +16,7 @@ mod interpolate;
 pub(crate) mod key_file;
 pub(crate) mod log_filter;
 mod overrides;
+mod purpose;
 pub mod raw;
 mod reader;
 pub mod reference;
@@ -41,6 +42,7 @@ pub use finding::{Error, Finding, Place};
 use finding::{Findings, MAX_ERRORS};
 use overrides::Overrides;
 pub(crate) use overrides::empty_selector;
+pub(crate) use purpose::{Omitted, Purpose};
 use raw::File;
 use reader::TomlReader;
 pub use settings::Settings;
@@ -88,7 +90,7 @@ pub(crate) fn is_replaced_by_variables(path: &Path, env: &dyn Environment) -> bo
 /// # Errors
 /// Fails if the file cannot be read or is invalid. [`Error::Faulty`] lists all errors in the file.
 pub fn load(path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
-    let loaded = load_for(Purpose::Routing, path, env)?;
+    let loaded = load_for(Purpose::Relay, path, env)?;
     with_released_sink(loaded).map_err(|errors| Error::Faulty { path: path.to_owned(), faults: errors })
 }
 
@@ -100,17 +102,6 @@ fn with_released_sink(loaded: Loaded) -> Result<Loaded, Vec<Finding>> {
     let sink = loaded.settings.sink_type();
     let reason = format!("[config_conflict] the Rust API does not support the {sink} sink; use the walpost program");
     Err(vec![Finding { key: "sink.type".to_owned(), place: None, reason }])
-}
-
-/// What a command does with the configuration.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    /// It may route or archive rows.
-    Routing,
-    /// It does neither, so it works without the key files and contracts, which its user may be unable to read.
-    Inspection,
-    /// It only prints SQL, so it also works without the addresses and secrets of the servers.
-    Migration,
 }
 
 pub(crate) fn load_for(purpose: Purpose, path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
@@ -138,10 +129,33 @@ pub fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loade
 
 /// Like [`parse`], for every type of sink.
 pub(crate) fn parse_any(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
-    parse_for(Purpose::Routing, text, is_public, env)
+    parse_for(Purpose::Relay, text, is_public, env)
 }
 
 fn parse_for(purpose: Purpose, text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
+    let parse = |omitted: &Omitted| parse_without(omitted, purpose, text, is_public, env);
+    let errors = match parse(&Omitted::default()) {
+        Ok(loaded) => return Ok(loaded),
+        Err(errors) => errors,
+    };
+    let omitted = Omitted::because_of(&errors, purpose);
+    if omitted == Omitted::default() {
+        return Err(errors);
+    }
+    let loaded = parse(&omitted)?;
+    if omitted.has_sink_login() && loaded.settings.keeps_state_in_kafka() && purpose != Purpose::Watching {
+        return parse(&omitted.except_sink());
+    }
+    Ok(loaded)
+}
+
+fn parse_without(
+    omitted: &Omitted,
+    purpose: Purpose,
+    text: &str,
+    is_public: bool,
+    env: &dyn Environment,
+) -> Result<Loaded, Vec<Finding>> {
     let (mut root, syntax_errors) = DeTable::parse_recoverable(text);
     if !syntax_errors.is_empty() {
         return Err(
@@ -152,6 +166,7 @@ fn parse_for(purpose: Purpose, text: &str, is_public: bool, env: &dyn Environmen
     if purpose == Purpose::Migration {
         overrides::remove_servers(root.get_mut());
     }
+    omitted.remove_from(root.get_mut());
     let sections = raw::manual();
     let known = sections.iter().flat_map(|section| section.keys.iter().map(|key| (section.header, key.name)));
     let mut reader = TomlReader::new(text, env, known.collect());
@@ -161,7 +176,7 @@ fn parse_for(purpose: Purpose, text: &str, is_public: bool, env: &dyn Environmen
         warn_about_secrets(&file, &mut findings);
     }
     characters::check_credentials(&file, env, &mut findings);
-    let settings = settings::from_file(&file, purpose, env, &mut findings);
+    let settings = settings::from_file(&file, purpose, omitted, env, &mut findings);
     let has_errors = findings.has_errors();
     let (errors, warnings) = findings.into_sorted();
     match settings {

@@ -7,7 +7,7 @@ Set Padding 16
 Set Framerate 10
 Set TypingSpeed 25ms
 
-Type "walpost config new --url $DATABASE_URL --sink stdout > walpost.toml"
+Type "walpost config new --layout debezium --url $DATABASE_URL --sink stdout > walpost.toml"
 Enter
 Wait
 Type "walpost init --with-outbox"

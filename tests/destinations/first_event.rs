@@ -2,11 +2,14 @@
 
 use std::net::TcpListener;
 
+use serde_json::{Value, json};
+use walpost_testkit::consumer::Consumer;
 use walpost_testkit::destinations::{Aws, Nats, Nodes, PASSWORD, RabbitMq, Redis, Server as _, USER};
-use walpost_testkit::servers::{Kafka, Postgres, Tool};
+use walpost_testkit::servers::{Authentication, Kafka, Postgres, Stop, Tool};
 
 use crate::support::manual::{blocks, read, root};
-use crate::support::shell::{Shell, section};
+use crate::support::rig::LIMIT;
+use crate::support::shell::{Shell, commands_and_output, section};
 
 /// A PostgreSQL server with the empty database `shop`, and a shell beside it.
 struct Newcomer {
@@ -50,24 +53,48 @@ impl Newcomer {
 }
 
 #[test]
-fn three_commands_print_an_event_in_both_modes() {
-    for (level, header) in [("logical", "eventType"), ("replica", "event_type")] {
+fn the_readmes_commands_print_the_same_record_in_both_modes() {
+    for level in ["logical", "replica"] {
         let newcomer = Newcomer::with_wal_level(level);
-        let page = newcomer.page("README.md", &[]);
-        let commands: Vec<&str> = blocks(&page, "console")[0].lines().map(|line| &line[2..]).collect();
-        let [new, init, run] = commands[..] else { panic!("{commands:?}") };
-        let insert = format!("grep -o 'INSERT.*' walpost.toml | psql {}", newcomer.postgres.endpoint().url("shop"));
-        let printed = newcomer.shell.run(&format!("{new}\n{init}\n{insert}\n{run} --drain\ncat walpost.toml"));
-        for part in ["outbox.event.order", "OrderPlaced", &format!("\"{header}\"")] {
-            assert!(
-                printed.output.lines().any(|line| line.starts_with('{') && line.contains(part)),
-                "{}",
-                printed.output
-            );
-        }
-        assert!(!printed.output.contains("[poll."), "{}", printed.output);
-        assert_eq!(printed.output.contains("due_column"), header == "event_type", "{}", printed.output);
+        let page = newcomer.page("README.md", &[]).replace("$ walpost run\n", "");
+        let commands = commands_and_output(&page).0;
+        let printed = newcomer.shell.run(&format!("{commands}walpost run --drain | tee events"));
+        let record: Value = read(newcomer.shell.directory().join("events")).parse().expect(&printed.output);
+        let id = newcomer.postgres.endpoint().value("shop", "SELECT id FROM outbox").unwrap();
+        let parts = json!([record["topic"], record["key"], record["headers"], record["value"]]);
+        let headers = json!([["id", id], ["eventType", "OrderPlaced"]]);
+        assert_eq!(parts, json!(["outbox.event.order", "42", headers, r#"{"total": 1999}"#]), "{level}");
+        assert_eq!(printed.log.contains("[poll_mode_chosen]"), level == "replica");
     }
+}
+
+#[test]
+#[ignore = "slow: starts a broker and a tool"]
+fn the_readmes_configuration_works_on_a_server_with_default_settings_and_passwords() {
+    let broker = Kafka::start().unwrap();
+    let scram = Authentication::Scram { password: "admin".to_owned() };
+    let builder = Postgres::builder().default_settings().setting("wal_level", "replica").authentication(scram);
+    let mut postgres = builder.start().unwrap();
+    postgres.psql("postgres", "CREATE DATABASE app").unwrap();
+    let address = format!("127.0.0.1:{}", postgres.endpoint().port());
+    let page = section(&read("README.md"), "Configure").replace("localhost:5432", &address);
+    let page = page.replace("localhost:9092", broker.bootstrap()).replace("$ walpost run\n", "");
+    let (before_restart, after_restart) = page.split_once("Restart PostgreSQL").unwrap();
+    let mut shell = Shell::new();
+    shell.add_kafka_scripts();
+    shell.before(&format!("PATH='{}':$PATH; export WALPOST_HTTP__LISTEN=off", postgres.programs().display()));
+    shell.before(&format!("ADMIN_URL=postgres://postgres:admin@{address}/app"));
+    std::fs::write(shell.directory().join("walpost.toml"), blocks(&page, "toml")[0]).unwrap();
+    shell.run(&commands_and_output(before_restart).0);
+    postgres.restart(Stop::Fast).unwrap();
+
+    let insert = blocks(&read("README.md"), "sql")[0].to_owned();
+    shell.run(&format!(
+        "{}psql $ADMIN_URL <<'SQL'\n{insert}\nSQL\nwalpost run --drain",
+        commands_and_output(after_restart).0
+    ));
+    let mut consumer = Consumer::of_topics(broker.bootstrap(), &["outbox.event.order"]).unwrap();
+    assert_eq!(consumer.read_count(1, LIMIT).unwrap()[0].header("eventType"), Some("OrderPlaced"));
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod incidents;
 mod installation;
 mod kubelet;
 mod release;
+mod samples;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,5 @@
 //! `walpost config new`: from an existing table to its records.
 
+mod existing;
 mod guesses;
 mod libraries;

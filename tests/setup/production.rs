@@ -100,7 +100,7 @@ impl Site {
     fn write_files(&self, http: SocketAddr) {
         self.write("postgres-ca.pem", &read(&self.primary.certificates().unwrap().authority));
         self.write("kafka-ca.pem", &read(&self.brokers[0].certificates().unwrap().authority));
-        self.write("postgres-password", "change-me");
+        self.write("postgres-password", "change-me\n");
         self.write("kafka-password", KAFKA_PASSWORD);
         self.write("http-token", TOKEN);
         let brokers: Vec<&str> = self.brokers.iter().map(|broker| broker.sasl_bootstrap().unwrap()).collect();

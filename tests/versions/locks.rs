@@ -29,7 +29,7 @@ const HOLDER: &str = "FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND use
 fn partitioned_shop(mode: Mode) -> Ordinary {
     let server = Postgres::builder().programs(&postgres_of(18).unwrap());
     let mut shop = Ordinary::prepare_on(Path::new(&*WALPOST), mode, server, shared_kafka()).unwrap();
-    let route = mode.columns().split(',').next().unwrap();
+    let route = shop.columns.split(',').next().unwrap();
     let migration = format!(
         "CREATE TABLE split (LIKE outbox INCLUDING DEFAULTS INCLUDING IDENTITY INCLUDING CONSTRAINTS,
                              PRIMARY KEY (id, {route})) PARTITION BY LIST ({route});

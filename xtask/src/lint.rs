@@ -99,12 +99,12 @@ impl Lint {
             Self::Dependencies => dependencies::run(),
             Self::Python => {
                 scripts::python()?;
-                lint_programs(Language::Python, &[Library::SqlAlchemy, Library::DjangoOrm])
+                lint_programs(Language::Python, &[Library::SqlAlchemy, Library::DjangoOrm, Library::FirstService])
             }
             Self::Javascript => scripts::javascript(),
-            Self::Typescript => lint_programs(Language::TypeScript, &[]),
+            Self::Typescript => lint_programs(Language::TypeScript, &[Library::Node]),
             Self::Java => lint_programs(Language::Java, &[Library::Modulith, Library::SpringJpa]),
-            Self::Go => lint_programs(Language::Go, &[Library::Watermill]),
+            Self::Go => lint_programs(Language::Go, &[Library::Watermill, Library::Goose]),
             Self::Lua => scripts::lua(),
             Self::Workflows => scripts::workflows(),
             Self::Deploy => scripts::deploy(),

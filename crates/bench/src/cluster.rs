@@ -5,7 +5,7 @@
 
 use anyhow::Result;
 
-use crate::contestant::Contestant::{self, Baseline, DebeziumTuned, ExactlyOnce, Kafka};
+use crate::contestant::Contestant::{self, Baseline, DebeziumTuned, ExactlyOnce, Kafka, Uncompressed};
 use crate::network::Network;
 use crate::outbox::Outbox;
 use crate::testbed::Testbed;
@@ -32,7 +32,7 @@ struct SteadyLoad<'a> {
 /// given, they replace that of each load.
 pub(crate) fn plans(partitions: &[u32], round_trips: &[u32], scale: f64) -> Vec<Plan> {
     let first_count = partitions.get(..1).unwrap_or_default();
-    let everybody = &[Kafka, Baseline, ExactlyOnce, DebeziumTuned];
+    let everybody = &[Kafka, Uncompressed, Baseline, ExactlyOnce, DebeziumTuned];
     let pair = &[Kafka, DebeziumTuned];
     let bursts = Pace { per_transaction: 50, ..Pace::new(50, SECONDS) };
     let steady_loads = [

@@ -17,6 +17,8 @@ pub(crate) enum Contestant {
     Null,
     /// walpost publishing to Kafka, at least once.
     Kafka,
+    /// The same, with `"compression.type" = "none"` in place of lz4.
+    Uncompressed,
     /// walpost publishing to Kafka, with the checkpoint in the same Kafka transactions as the events.
     ExactlyOnce,
     /// walpost publishing to Kafka, with `source.streaming = false`.
@@ -116,6 +118,7 @@ impl fmt::Display for Contestant {
             Self::Producer => "direct producer",
             Self::Null => "walpost, null sink",
             Self::Kafka => "walpost, Kafka",
+            Self::Uncompressed => "walpost, uncompressed",
             Self::ExactlyOnce => "walpost, exactly once",
             Self::Unstreamed => "walpost, protocol 1",
             Self::Deferring => "walpost, deferring",

@@ -53,7 +53,7 @@ impl Prepared {
     pub(crate) fn new(testbed: &Testbed, case: Case) -> Result<Self> {
         let postgres = Postgres::builder().setting("track_commit_timestamp", &case.tracks_commits.to_string());
         let program = testbed.program(Contestant::Kafka);
-        let mut shop = Ordinary::prepare_on(program, Mode::Wal, postgres, testbed.kafka.endpoint())?;
+        let mut shop = Ordinary::prepare_long_form(program, Mode::Wal, postgres, testbed.kafka.endpoint())?;
         // The baseline needs the time column, and cannot defer rows.
         shop.configure(|config| {
             let config = config.set("source", "on_slot_lost", "'fill'").unset("dead_letter", "on_closed_route");

@@ -206,6 +206,9 @@ impl<'a> Setup<'a> {
         if self.contestant == Contestant::Backfill {
             return config.outbox_key("backfill", r#"{ order_by = "created_at" }"#);
         }
+        if self.contestant == Contestant::Uncompressed {
+            return config.set("sink.kafka", "compression.type", r#""none""#);
+        }
         if self.contestant == Contestant::Unstreamed {
             return config.set("source", "streaming", "false");
         }

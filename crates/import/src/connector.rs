@@ -14,7 +14,7 @@ use super::snapshot::{self, Purpose};
 use super::tables::{self, TableList};
 use super::text::{has_reference, is_quoted, is_secret, literal};
 use super::version::Version;
-use super::{database, destination, messages, variables};
+use super::{database, destination, insert_header, managed, messages, variables};
 use crate::options::{self, CONNECTOR, Entry, PRODUCER, SERVER, Support, WORKER};
 use walpost_sink::Kind;
 
@@ -67,9 +67,15 @@ pub fn import_for(
     let mut options = connector.options.clone();
     refuse_quotes(&options)?;
     let class = options.take("connector.class").unwrap_or_default();
-    if !CONNECTOR_CLASSES.contains(&class.trim()) {
-        return Err(format!("connector.class is {class}, but only Debezium's PostgreSQL connector can be imported"));
-    }
+    let of_platform = match class.trim() {
+        managed::CLASS => managed::rewrite(&mut options),
+        known if CONNECTOR_CLASSES.contains(&known) => Section::default(),
+        _ => {
+            return Err(format!(
+                "connector.class is {class}, but only Debezium's PostgreSQL connector can be imported"
+            ));
+        }
+    };
     options.take("name");
     let deployment =
         if connector.runtime == Runtime::Connect { &everything.worker_deployment } else { &connector.deployment };
@@ -79,7 +85,7 @@ pub fn import_for(
     let mut worker =
         if connector.runtime == Runtime::Connect { everything.worker.clone() } else { OptionMap::default() };
     let encoding = encoding::take(&mut options, &worker, &mut draft);
-    let Chain { mut routings, undecided } = router::chain(&mut options, &prefix, version, &mut draft);
+    let Chain { mut routings, undecided } = router::chain(&mut options, &worker, &prefix, version, &mut draft);
     if routings.is_empty() {
         return Err(
             "transforms does not include io.debezium.transforms.outbox.EventRouter, and walpost only publishes outbox \
@@ -93,6 +99,7 @@ pub fn import_for(
     let mut connect = converters::connect(&mut options, (&prefix, encoding.is_some()), &defaults, version, &mut draft);
     encoding.iter().for_each(|encoding| connect.append(encoding.undecided.clone()));
     connect.append(undecided);
+    connect.append(of_platform);
     deployment.report(&mut connect);
     block_unsupported(&mut options, version, &mut connect);
     let mut merged = worker.clone();
@@ -299,10 +306,12 @@ fn outboxes(
             if let Some(column) = encoding.and_then(|encoding| encoding.type_column(&routing.section)) {
                 draft.key("type_column", column);
             }
+            insert_header::write(&routing.constant_headers, draft);
             routing.section.write("[outbox.router]", index == 0, draft);
             routing.rename.iter().for_each(|rename| rename.write("[outbox.regex_router]", index == 0, draft));
-            if let (Some(mode), Source::Table(_)) = (&snapshot_mode, source) {
-                let backfill = snapshot::backfill(mode, routing.section.get("table.field.event.timestamp"), options);
+            if let (Some(mode), Source::Table(table)) = (&snapshot_mode, source) {
+                let timestamp_column = routing.section.get("table.field.event.timestamp");
+                let backfill = snapshot::backfill(mode, table, timestamp_column, options);
                 backfill.write("[outbox.backfill]", true, draft);
             }
             connect.write("[outbox.connect]", is_first, draft);

@@ -102,6 +102,13 @@ fn iam(options: &mut OptionMap, draft: &mut Draft) {
     if let Some(region) = options.take("database.iamRegion").or_else(|| options.take("driver.iamRegion")) {
         write_translated("aws_region", &region, draft);
     }
+    for name in ["database.iamHost", "driver.iamHost", "database.iamDefaultPort", "driver.iamDefaultPort"] {
+        if let Some(value) = options.take(name) {
+            let why = "walpost signs each token for the host and the port in `url`, and RDS refuses a token for a \
+                       custom name. Put this endpoint into `url`.";
+            draft.block(name, &value, why);
+        }
+    }
     let mode = options.get("database.sslmode").unwrap_or("prefer").trim().to_lowercase();
     if matches!(mode.as_str(), "disable" | "allow" | "prefer") {
         options.take("database.sslmode");

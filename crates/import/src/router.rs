@@ -1,19 +1,20 @@
-//! Builds `[outbox.router]` from the transformation chain. Only the outbox event router, and a `RegexRouter` after it,
-//! can be imported.
+//! Builds `[outbox.router]` from the transformation chain. Only the outbox event router can be imported, and after it
+//! a `RegexRouter` and `InsertHeader`.
 
 use walpost_core::router::{FormerName, Options};
 
 use super::draft::{Draft, Heading};
-use super::messages;
 use super::option_map::OptionMap;
 use super::outboxes::Predicate;
 use super::section::Section;
 use super::text::{Reference, has_reference, literal};
 use super::version::Version;
+use super::{insert_header, messages};
 use crate::options::{self, Support, TRANSFORMS};
 
 pub(crate) const PLACEMENT: &str = "table.fields.additional.placement";
 pub(crate) const EVENT_ROUTER: &str = "io.debezium.transforms.outbox.EventRouter";
+const UNREAD_TYPE: &str = "table.field.event.type";
 const REGEX_ROUTER: &str = "org.apache.kafka.connect.transforms.RegexRouter";
 
 /// One outbox event router in the chain.
@@ -26,6 +27,8 @@ pub(crate) struct Routing {
     pub(crate) trace_column: Option<String>,
     /// Whether decoded logical messages reach this router.
     pub(crate) reads_messages: bool,
+    /// The names and values of the headers that later transformations add to each record.
+    pub(crate) constant_headers: Vec<(String, String)>,
 }
 
 /// A parsed transformation chain.
@@ -38,12 +41,19 @@ pub(crate) struct Chain {
 
 /// Parses the transformation chain. Other transformations that do not change the records are listed in `draft` as
 /// omitted.
-pub(crate) fn chain(options: &mut OptionMap, prefix: &str, version: Version, draft: &mut Draft) -> Chain {
+pub(crate) fn chain(
+    options: &mut OptionMap,
+    worker: &OptionMap,
+    prefix: &str,
+    version: Version,
+    draft: &mut Draft,
+) -> Chain {
     let aliases = options.take("transforms").unwrap_or_default();
     let predicates = options.take_prefixed("predicates.");
     let mut used = Vec::new();
     let delimiter = options.get("topic.delimiter").unwrap_or(".").to_owned();
     options.take("predicates");
+    let header_converter = options.get("header.converter").or(worker.get("header.converter")).map(str::to_owned);
     let mut chain = Chain::default();
     let mut has_messages = false;
     for alias in aliases.split(',').map(str::trim).filter(|alias| !alias.is_empty()) {
@@ -60,6 +70,8 @@ pub(crate) fn chain(options: &mut OptionMap, prefix: &str, version: Version, dra
         {
             has_messages = true;
             messages::omit_options(alias, &own, draft);
+        } else if class.trim() == insert_header::CLASS {
+            insert_header::import(alias, &own, header_converter.as_deref(), &mut chain);
         } else if let Some(rename) = rename(alias, (&class, &own), &chain.routings, draft) {
             chain.routings.iter_mut().for_each(|routing| routing.rename = Some(rename.clone()));
         } else {
@@ -134,7 +146,7 @@ fn routing(
     });
     let trace_column = trace_column(&own);
     import_options(alias, own, version, &mut section, draft);
-    Routing { section, predicate, rename: None, trace_column, reads_messages: false }
+    Routing { section, predicate, rename: None, trace_column, reads_messages: false, constant_headers: Vec::new() }
 }
 
 /// Returns the column that `tracing.*` options select, if there are any such options.
@@ -153,6 +165,10 @@ fn import_options(alias: &str, mut own: OptionMap, version: Version, section: &m
         if let Some(value) = own.take(former.name) {
             import_old_name(former, (&full_name(former.name), &value), version, &mut own, section, draft);
         }
+    }
+    if let Some(column) = own.take(UNREAD_TYPE) {
+        let why = "Debezium never reads this option, so the records have no header for the type.";
+        draft.omit(Heading::Needless, &full_name(UNREAD_TYPE), &column, why);
     }
     for known in Options::known() {
         if let Some(value) = own.take(known.name) {

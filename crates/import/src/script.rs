@@ -1,10 +1,13 @@
 //! Finds connector JSON in a shell script, such as the body of a `curl` command. Nothing is executed.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::json;
+use super::text::is_variable_name;
 
-/// Returns the connectors in a script. Shell variables become `${NAME}`.
+/// Returns the connectors in a script. Shell variables become `${NAME}`, with the default that the script gives them.
 ///
 /// # Errors
 /// A connector's JSON is invalid.
@@ -12,6 +15,11 @@ pub(crate) fn connectors(text: &str) -> Result<Vec<Value>, String> {
     let (commands, mut bodies) = split_here_documents(text);
     let words = words(&commands);
     bodies.extend(words.iter().cloned());
+    for (name, default) in defaults(&words) {
+        for body in &mut bodies {
+            *body = body.replace(&format!("${{{name}}}"), &format!("${{{name}:-{default}}}"));
+        }
+    }
     let mut found: Vec<&str> = bodies.iter().filter_map(|body| json_in(body)).collect();
     if found.is_empty() {
         // An `.http` request or a Markdown page has the JSON on separate lines.
@@ -25,6 +33,38 @@ pub(crate) fn connectors(text: &str) -> Result<Vec<Value>, String> {
         *connector = json!({ "name": name, "config": connector.take() });
     }
     Ok(connectors)
+}
+
+/// The most variables that get a default, which bounds the work for a large script.
+const MAX_DEFAULTS: usize = 100;
+
+/// Returns the variables that a script sets once, to a constant, as in `A=x`, `A=${A:-x}` or `: ${A:=x}`.
+fn defaults(words: &[String]) -> Vec<(&str, &str)> {
+    let mut assigned: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for word in words.iter().map(|word| word.trim_end_matches(';')) {
+        let by_expansion = word.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')?.split_once(":="));
+        let Some((name, value)) = by_expansion.or(word.split_once('=')) else { continue };
+        let own_default = value.strip_prefix("${").and_then(|rest| rest.strip_prefix(name)?.strip_prefix(":-"));
+        let value = own_default.and_then(|rest| rest.strip_suffix('}')).unwrap_or(value);
+        if is_variable_name(name) {
+            assigned.entry(name).or_default().push(value);
+        }
+    }
+    let is_constant = |value: &str| {
+        let is_plain = |character: char| character.is_ascii_alphanumeric() || "._-:/,@".contains(character);
+        (1..=255).contains(&value.len()) && value.chars().all(is_plain)
+    };
+    let mut defaults = Vec::new();
+    for (name, values) in assigned {
+        if let [value] = values.as_slice()
+            && is_constant(value)
+            && name.bytes().all(|byte| !byte.is_ascii_lowercase())
+        {
+            defaults.push((name, *value));
+        }
+    }
+    defaults.truncate(MAX_DEFAULTS);
+    defaults
 }
 
 /// Returns `text` from its first JSON object onward, if it contains a connector class.

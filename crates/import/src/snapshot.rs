@@ -1,8 +1,12 @@
 //! Converts `snapshot.mode` into `[outbox.backfill]`.
 
+use fancy_regex::Regex;
+
 use super::option_map::OptionMap;
 use super::section::Section;
 use super::text::literal;
+
+const OVERRIDES: &str = "snapshot.select.statement.overrides";
 
 /// What the imported configuration is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,16 +28,90 @@ pub(crate) fn take_mode(options: &mut OptionMap, purpose: Purpose) -> Option<Str
     Some(mode)
 }
 
-/// Returns the section for an outbox whose router has this timestamp column.
-pub(crate) fn backfill(mode: &str, timestamp_column: Option<&str>, options: &OptionMap) -> Section {
+/// Returns the section for a table whose router has this timestamp column.
+pub(crate) fn backfill(mode: &str, table: &str, timestamp_column: Option<&str>, options: &mut OptionMap) -> Section {
     let mut section = Section::default();
     section.comment(&format!("snapshot.mode = {mode}: publishes the existing rows once, before streaming starts."));
-    if options.has("snapshot.select.statement.overrides") {
-        section.check("snapshot.select.statement.overrides: add the statement's condition here, as `where`.");
+    let mut order_by = timestamp_column.map(str::to_owned);
+    if let Some((option, statement)) = take_statement(table, options) {
+        match Selection::of(&statement) {
+            Some(selection) => {
+                section.comment(&option);
+                if let Some(condition) = &selection.condition {
+                    section.pair("where", &literal(condition));
+                }
+                order_by = selection.order_by.or(order_by);
+            }
+            None => section.block(
+                &option,
+                &statement,
+                "the backfill would publish every row; put the statement's condition into the key `where`.",
+            ),
+        }
     }
-    if timestamp_column.is_none() {
+    if order_by.is_none() {
         section.check("created_at is a guess; name the column whose order is that of the events.");
     }
-    section.pair("order_by", &literal(timestamp_column.unwrap_or("created_at")));
+    section.pair("order_by", &literal(order_by.as_deref().unwrap_or("created_at")));
     section
+}
+
+/// Takes the name and the value of the option that selects a table's rows. Debezium reads it only for a listed table.
+fn take_statement(table: &str, options: &mut OptionMap) -> Option<(String, String)> {
+    let is_table = |listed: &&str| listed.replace('"', "").eq_ignore_ascii_case(table);
+    let listed = options.get(OVERRIDES)?.split(',').map(str::trim).find(is_table)?;
+    let option = format!("{OVERRIDES}.{listed}");
+    let statement = options.take(&option)?;
+    Some((option, statement))
+}
+
+/// The rows that a statement selects.
+#[derive(Debug, PartialEq, Eq)]
+struct Selection {
+    condition: Option<String>,
+    order_by: Option<String>,
+}
+
+impl Selection {
+    /// Understands `SELECT * FROM table`, with a condition and an ascending order of plain columns.
+    fn of(statement: &str) -> Option<Self> {
+        const STATEMENT: &str = r#"(?isx) ^ select \s+ \* \s+ from \s+ [\w."]+
+            (?: \s+ where \s+ (?<condition> .+? ) )?
+            (?: \s+ order \s+ by \s+ (?<order> \w+ (?: \s* , \s* \w+ )* ) (?: \s+ asc )? )? \s* ;? $"#;
+        const OTHER_CLAUSES: &str =
+            r"(?i)\b(order\s+by|group\s+by|limit|offset|fetch|union|except|intersect|for)\b|--|;|\$\{";
+        let parts = Regex::new(STATEMENT).ok()?.captures(statement).ok()??;
+        let condition = parts.name("condition").map(|found| found.as_str().to_owned());
+        if Regex::new(OTHER_CLAUSES).ok()?.is_match(condition.as_deref().unwrap_or_default()).ok()? {
+            return None;
+        }
+        // PostgreSQL folds a name without quotes to lower case.
+        Some(Self { condition, order_by: parts.name("order").map(|found| found.as_str().to_lowercase()) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn understands_only_a_condition_and_an_order() {
+        for (statement, condition, order_by) in [
+            ("SELECT * FROM public.outbox WHERE published_at IS NULL", Some("published_at IS NULL"), None),
+            ("select * from outbox\nwhere a = 1 and b order by ID, x asc;", Some("a = 1 and b"), Some("id, x")),
+            (r#"SELECT * FROM "Shop"."Outbox" ORDER BY id"#, None, Some("id")),
+        ] {
+            let expected = Selection { condition: condition.map(str::to_owned), order_by: order_by.map(str::to_owned) };
+            assert_eq!(Selection::of(statement), Some(expected), "{statement}");
+        }
+        for statement in [
+            "SELECT id FROM outbox",
+            "SELECT * FROM outbox o WHERE o.a",
+            "SELECT * FROM outbox WHERE a LIMIT 10",
+            "SELECT * FROM outbox WHERE a ORDER BY id DESC",
+            "SELECT * FROM outbox JOIN orders USING (id) WHERE a",
+        ] {
+            assert_eq!(Selection::of(statement), None, "{statement}");
+        }
+    }
 }

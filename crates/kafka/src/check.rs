@@ -144,7 +144,7 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
     let mut findings = vec![Finding::note(
         codes::KAFKA_REACHABLE,
         "brokers",
-        format!("connected to {} (cluster id {cluster})", settings.servers()),
+        format!("connected to {} (cluster id {cluster}); {}", settings.servers(), compression(settings)),
         "",
     )];
     let mut existing = Vec::new();
@@ -188,6 +188,14 @@ fn cluster_id(client: &Client, deadline: Instant) -> Option<String> {
         }
     }
     None
+}
+
+/// Names the codec, because a consumer that lacks it stops at the first compressed batch.
+fn compression(settings: &Settings) -> String {
+    match settings.get("compression.type") {
+        "none" => "compression is off".to_owned(),
+        codec => format!("batches are compressed with {codec}, which each consumer must support"),
+    }
 }
 
 fn unreachable(settings: &Settings, context: &Context) -> Finding {

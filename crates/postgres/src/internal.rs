@@ -149,6 +149,7 @@ pub mod long_reads {
 /// The plan that creates a relay's objects, and the one that drops them.
 pub mod setup {
     pub use crate::set_up::access::foreign_code::{foreign_code, foreign_code_of_reads};
+    pub use crate::set_up::access::web_roles::exposed_to_web;
     pub use crate::set_up::access::{Access, exposed_dead_letters};
     pub use crate::set_up::enqueue::installed::ambiguous_enqueue;
     pub use crate::set_up::enqueue::stale::broken_enqueue;

@@ -34,7 +34,7 @@ pub const DEFERS: &str = "defers";
 const COMMIT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Whether `profile` lacks the outbox with this `name`, `schema_name` and `table_name`, also as a pattern.
-const PROFILE_LACKS_TABLE: &str = r#"NOT profile -> 'filters' ? name AND NOT EXISTS (
+const PROFILE_LACKS_TABLE: &str = r#"NOT jsonb_exists(profile -> 'filters', name) AND NOT EXISTS (
         SELECT FROM jsonb_object_keys(profile -> 'filters') AS pattern
         WHERE schema_name || '.' || table_name LIKE translate(pattern, '*"', '%') ESCAPE '')"#;
 
@@ -150,7 +150,7 @@ impl OutboxRecords<'_> {
              SET observed = observed || jsonb_build_object(
                  member, fields || jsonb_build_object('lsn', pg_current_wal_flush_lsn(), 'recorded_at', now()))
              FROM (VALUES ({}, {})) AS outbox (member, fields)
-             WHERE source = 'slot {}' AND NOT observed ? member",
+             WHERE source = 'slot {}' AND NOT jsonb_exists(observed, member)",
             quote_literal(&member_name(&outbox.table)),
             fields_of(outbox),
             self.slot
@@ -184,7 +184,7 @@ impl OutboxRecords<'_> {
         format!(
             "UPDATE walpost.publisher
              SET observed = jsonb_set(observed, ARRAY[{member}], (observed -> {member}) || jsonb_build_object({fields}))
-             WHERE source = 'slot {}' AND observed ? {member}",
+             WHERE source = 'slot {}' AND jsonb_exists(observed, {member})",
             self.slot
         )
     }

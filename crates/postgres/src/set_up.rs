@@ -22,6 +22,8 @@ pub(crate) mod released;
 pub(crate) mod removal;
 mod review;
 pub mod script;
+pub mod short_migration;
+mod state_columns;
 mod step;
 mod wanted;
 

@@ -84,7 +84,7 @@ impl Metered {
     /// Fails if a server or a command fails.
     pub fn prepare(program: impl AsRef<Path>, mode: Mode, kafka: &KafkaEndpoint) -> Result<Self, Error> {
         let postgres = SETTINGS.iter().fold(Postgres::builder(), |builder, (name, value)| builder.setting(name, value));
-        let shop = Ordinary::prepare_on(program.as_ref(), mode, postgres, kafka)?;
+        let shop = Ordinary::prepare_long_form(program.as_ref(), mode, postgres, kafka)?;
         shop.postgres.psql("postgres", "CREATE EXTENSION pg_stat_statements")?;
         Ok(Self { shop, mode })
     }

@@ -2,9 +2,9 @@
 //!
 //! - PostgreSQL has its default settings plus `wal_level = logical`, and requires SCRAM.
 //! - An owner, an application and the relay each have a [`Role`], and none of them is a superuser.
-//! - The owner has run the migration of `config sql`, and the relay has run `init`.
-//! - The file is that of `config new`, with a `password_file`. Its topics get a prefix and its HTTP server a free port,
-//!   because tests share the broker and the machine.
+//! - The owner has run the migration of `config sql --short`, and the relay has run `init`.
+//! - The file is that of `config new --layout debezium`, with a `password_file`. Its topics get a prefix and its HTTP
+//!   server a free port, because tests share the broker and the machine.
 //! - Two instances run.
 //! - Kafka creates no topics by itself. Only the topic of [`ROUTE`] exists.
 
@@ -29,6 +29,7 @@ pub const ROUTE: &str = "order";
 pub const INSTANCES: usize = 2;
 
 const DATABASE: &str = "shop";
+const DEBEZIUM_LAYOUT: [&str; 2] = ["--layout", "debezium"];
 const PARTITIONS: i32 = 3;
 const PASSWORD_FILE: &str = "password";
 /// The timeout for an instance to start or stop. It is long enough for a busy but healthy machine.
@@ -45,7 +46,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Returns the default outbox's columns for the route, the key, the type and the payload.
+    /// Returns the columns for the route, the key, the type and the payload, in the mode's own layout.
     #[must_use]
     pub fn columns(self) -> &'static str {
         match self {
@@ -98,6 +99,8 @@ pub struct Ordinary {
     pub postgres: Postgres,
     /// The broker.
     pub kafka: KafkaEndpoint,
+    /// The outbox's columns for the route, the key, the type and the payload.
+    pub columns: &'static str,
     mode: Mode,
     config: Config,
     topic_prefix: String,
@@ -124,14 +127,50 @@ impl Ordinary {
         postgres: PostgresBuilder,
         kafka: &KafkaEndpoint,
     ) -> Result<Self, Error> {
+        let mut ordinary = Self::without_file(program, mode, postgres, kafka)?;
+        ordinary.create_file(&DEBEZIUM_LAYOUT)?;
+        ordinary.run_migration(&ordinary.config, &["--short"])?;
+        succeed(&ordinary.walpost, "init")?;
+        Ok(ordinary)
+    }
+
+    /// Like [`Ordinary::prepare_on`], with each mode's own layout and the long migration, which every release supports.
+    pub fn prepare_long_form(
+        program: &Path,
+        mode: Mode,
+        postgres: PostgresBuilder,
+        kafka: &KafkaEndpoint,
+    ) -> Result<Self, Error> {
+        let mut ordinary = Self::without_file(program, mode, postgres, kafka)?;
+        ordinary.columns = mode.columns();
+        ordinary.create_file(&[])?;
+        ordinary.migrate(&ordinary.config)?;
+        succeed(&ordinary.walpost, "init")?;
+        Ok(ordinary)
+    }
+
+    /// Prepares the roles, the topic and the file. The database is still empty.
+    pub fn before_migration(program: impl AsRef<Path>, mode: Mode) -> Result<Self, Error> {
+        let mut ordinary = Self::without_file(program.as_ref(), mode, Postgres::builder(), shared_kafka())?;
+        ordinary.create_file(&DEBEZIUM_LAYOUT)?;
+        Ok(ordinary)
+    }
+
+    fn without_file(
+        program: &Path,
+        mode: Mode,
+        postgres: PostgresBuilder,
+        kafka: &KafkaEndpoint,
+    ) -> Result<Self, Error> {
         let scram = Authentication::Scram { password: Role::Administrator.password() };
         let postgres = postgres.default_settings().authentication(scram).start()?;
         let topic_prefix = format!("shop-{}-{}.", now_ms(), postgres.endpoint().port());
-        let mut ordinary = Self {
+        let ordinary = Self {
             instances: Vec::new(),
             walpost: Walpost::new(program, &Config::default())?,
             postgres,
             kafka: kafka.clone(),
+            columns: Mode::Wal.columns(),
             mode,
             config: Config::default(),
             topic_prefix: topic_prefix.clone(),
@@ -139,9 +178,6 @@ impl Ordinary {
         };
         ordinary.create_database()?;
         ordinary.create_topic(ROUTE)?;
-        ordinary.create_file()?;
-        ordinary.migrate(&ordinary.config)?;
-        succeed(&ordinary.walpost, "init")?;
         Ok(ordinary)
     }
 
@@ -159,10 +195,11 @@ impl Ordinary {
         self.sql(Role::Owner, &format!("ALTER DEFAULT PRIVILEGES IN SCHEMA public {grant}")).map(drop)
     }
 
-    fn create_file(&mut self) -> Result<(), Error> {
+    fn create_file(&mut self, options: &[&str]) -> Result<(), Error> {
         let mut command = Command::new(self.walpost.program());
         command.env_clear();
         command.args(["config", "new", "--url", &self.url(Role::Relay), "--brokers", self.kafka.bootstrap()]);
+        command.args(options);
         if self.mode == Mode::Poll {
             command.arg("--poll");
         }
@@ -207,9 +244,14 @@ impl Ordinary {
         Ok(path)
     }
 
-    /// Runs the migration for a file as the owner, in one transaction. It creates the missing outboxes.
+    /// Runs the long migration for a file as the owner, in one transaction. It creates the missing outboxes.
     pub fn migrate(&self, config: &Config) -> Result<(), Error> {
-        let printed = self.call_with(config, &["config", "sql", "--with-outbox", "--grant-to", Role::Relay.name()])?;
+        self.run_migration(config, &[])
+    }
+
+    fn run_migration(&self, config: &Config, options: &[&str]) -> Result<(), Error> {
+        let command = ["config", "sql", "--with-outbox", "--grant-to", Role::Relay.name()];
+        let printed = self.call_with(config, &[&command, options].concat())?;
         if !printed.status.success() {
             return Err(Error::Refused { command: "config sql", status: printed.status, log: printed.log });
         }
@@ -299,7 +341,7 @@ impl Ordinary {
 
     /// Commits one event as the application. `payload` is JSON.
     pub fn insert(&self, route: &str, key: &str, payload: &str) -> Result<(), Error> {
-        let columns = self.mode.columns();
+        let columns = self.columns;
         let insert = format!("INSERT INTO outbox ({columns}) VALUES ('{route}', '{key}', 'Changed', $${payload}$$)");
         self.sql(Role::Application, &insert).map(drop)
     }

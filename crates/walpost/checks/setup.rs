@@ -23,6 +23,13 @@ pub(crate) async fn exposed_dead_letters(context: &Context) -> Checked {
     setup::exposed_dead_letters(context.sql().await?, &tables).await
 }
 
+/// Warns about each outbox that Supabase's web API shows. A first `init` refuses it instead.
+pub(crate) async fn exposed_outboxes(context: &Context) -> Checked {
+    let outboxes = context.expanded().await?.outboxes();
+    let tables: Vec<TableName> = outboxes.iter().map(|outbox| outbox.table.clone()).collect();
+    setup::exposed_to_web(context.sql().await?, &tables, Severity::Warning).await
+}
+
 /// Warns a relay that connects as an administrator, for which `init` would refuse.
 pub(super) async fn foreign_code(context: &Context) -> Checked {
     Ok(Vec::from_iter(setup::foreign_code(context.sql().await?, Severity::Warning).await?))

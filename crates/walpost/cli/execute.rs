@@ -11,6 +11,7 @@ use crate::commands::Outcome;
 use crate::config::raw::LogFormat;
 use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
+use crate::operations::trial;
 use crate::output::{self, Problem};
 use crate::runtime::signals::within_deadline;
 use crate::telemetry::{findings, lock_wait, log};
@@ -37,12 +38,12 @@ fn log_error(error: &CommandError) {
     }
 }
 
-/// Loads the configuration and runs an interactive command.
-pub(super) fn with_settings<F>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
+/// Loads the configuration and runs an interactive command that connects to the database.
+pub(super) fn with_settings<F>(purpose: Purpose, config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
 where
     F: Future<Output = Outcome>,
 {
-    with_settings_for(Purpose::Routing, config, |settings| reporting_waits(settings, command))
+    without_database(purpose, config, |settings| reporting_waits(settings, command))
 }
 
 /// Like [`with_settings`], for a command that neither routes nor archives rows.
@@ -50,15 +51,7 @@ pub(super) fn inspecting<F: Future<Output = Outcome>>(
     config: &ConfigFile,
     command: impl FnOnce(Settings) -> F,
 ) -> Exit {
-    without_database(config, |settings| reporting_waits(settings, command))
-}
-
-/// Like [`inspecting`], for a command that must not connect to the database.
-pub(super) fn without_database<F: Future<Output = Outcome>>(
-    config: &ConfigFile,
-    command: impl FnOnce(Settings) -> F,
-) -> Exit {
-    with_settings_for(Purpose::Inspection, config, command)
+    with_settings(Purpose::Inspection, config, command)
 }
 
 /// Runs a command, and prints each lock or transaction that it waits for.
@@ -70,7 +63,8 @@ async fn reporting_waits<F: Future<Output = Outcome>>(
     lock_wait::reporting(&connection, |wait| output::error_line(wait.to_string()), Box::pin(command(settings))).await
 }
 
-pub(super) fn with_settings_for<F>(purpose: Purpose, config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
+/// Like [`with_settings`], for a command that must not connect to the database.
+pub(super) fn without_database<F>(purpose: Purpose, config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
 where
     F: Future<Output = Outcome>,
 {
@@ -81,11 +75,15 @@ where
     finish(command(settings))
 }
 
-pub(super) fn with_options<O, F>((config, options): (ConfigFile, O), command: impl FnOnce(Settings, O) -> F) -> Exit
+pub(super) fn with_options<O, F>(
+    purpose: Purpose,
+    (config, options): (ConfigFile, O),
+    command: impl FnOnce(Settings, O) -> F,
+) -> Exit
 where
     F: Future<Output = Outcome>,
 {
-    with_settings(&config, |settings| command(settings, options))
+    with_settings(purpose, &config, |settings| command(settings, options))
 }
 
 /// Returns the configuration's name for messages: its path, or a fixed label if environment variables replace the file.
@@ -99,7 +97,10 @@ pub(super) fn with_log<F>(config: &ConfigFile, command: impl FnOnce(Settings) ->
 where
     F: Future<Output = Outcome>,
 {
-    let Some(Loaded { settings, warnings }) = load(Purpose::Routing, &config.path) else { return Exit::Configuration };
+    let Some(Loaded { settings, warnings }) = load(Purpose::Relay, &config.path) else { return Exit::Configuration };
+    if refuses_every_event(&settings, &config.path) {
+        return Exit::Configuration;
+    }
     log::start(settings.log());
     // A person at a terminal sees errors laid out as in other commands. Log collectors get one line per event.
     let is_interactive = io::stderr().is_terminal() && settings.log().format() == LogFormat::Text;
@@ -112,6 +113,16 @@ where
         }
         error.exit
     })
+}
+
+/// Prints an error for each constant header that the destination refuses, and returns whether there is one. Other
+/// commands accept such a file, so that an operator can see the dead letters that it has caused.
+fn refuses_every_event(settings: &Settings, path: &Path) -> bool {
+    let errors = trial::constant_headers(settings);
+    for error in &errors {
+        output::error_line(format!("error: {}: {error}", label(path)));
+    }
+    !errors.is_empty()
 }
 
 /// Logs a warning about the configuration, and returns the note that the relay shows for it.
@@ -147,8 +158,8 @@ pub(super) fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
         Ok(loaded) => Some(loaded),
         Err(error @ Error::Unreadable { .. }) => {
             let message = format!(
-                "{:#}; choose another file with -c or WALPOST_CONFIG, or write one with: walpost config new --url URL \
-                 > walpost.toml",
+                "{:#}; choose another file with -c or WALPOST_CONFIG, or write one with: walpost config new \
+                 --layout debezium --url URL > walpost.toml",
                 anyhow::Error::from(error)
             );
             output::error_problem(&Problem::new("error", Diagnostic::parse(codes::CONFIG_UNREADABLE, &message)));
@@ -162,8 +173,7 @@ pub(super) fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
 }
 
 pub(super) fn check_config(path: &Path, without_secrets: bool) -> Exit {
-    if without_secrets
-        && let Err(Error::Faulty { path, mut faults }) = config::load_for(Purpose::Routing, path, &Process)
+    if without_secrets && let Err(Error::Faulty { path, mut faults }) = config::load_for(Purpose::Relay, path, &Process)
     {
         let missing = [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE];
         for secret in faults.clone().iter().filter(|error| missing.iter().any(|code| code.is_code_of(&error.reason))) {
@@ -179,9 +189,12 @@ pub(super) fn check_config(path: &Path, without_secrets: bool) -> Exit {
         output::error_line(Error::Faulty { path, faults }.to_string());
         return Exit::Configuration;
     }
-    let Some(Loaded { settings, warnings }) = load(Purpose::Routing, path) else { return Exit::Configuration };
+    let Some(Loaded { settings, warnings }) = load(Purpose::Relay, path) else { return Exit::Configuration };
     for warning in warnings {
         output::error_line(format!("warning: {}: {warning}", label(path)));
+    }
+    if refuses_every_event(&settings, path) {
+        return Exit::Configuration;
     }
     let (tables, sink) = (settings.outbox_names(), settings.sink_place());
     print(&format!("{}: valid; relay {:?} publishes {tables} to {sink}\n", label(path), settings.name()))

@@ -31,7 +31,7 @@ pub(super) fn template() -> String {
             heading = "";
         }
     }
-    template + "To write your first configuration, run: walpost config new --url URL{after-help}"
+    template + "To write your first configuration, run: walpost config new --layout debezium --url URL{after-help}"
 }
 
 #[cfg(test)]

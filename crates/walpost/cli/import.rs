@@ -77,9 +77,11 @@ pub(super) fn run(options: ImportDebezium) -> Exit {
     let ImportDebezium { files, output, config, debezium_version, checkpoint, offsets, first_start } = options;
     let slot = checkpoint.then_some(commands::Position::Slot);
     let position = offsets.map(commands::Position::Offsets).or(slot);
+    // Connect's offsets may be in a Kafka topic.
+    let purpose = if checkpoint { crate::config::Purpose::Inspection } else { crate::config::Purpose::KafkaInspection };
     let into = match config {
         None => None,
-        Some(path) => match load(crate::config::Purpose::Inspection, &path) {
+        Some(path) => match load(purpose, &path) {
             Some(loaded) => Some(loaded.settings),
             None => return Exit::Configuration,
         },

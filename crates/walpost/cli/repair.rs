@@ -88,7 +88,7 @@ impl Repair {
         let accepts_deletes = self.accept_deletes;
         let confirms_sink = self.confirm_sink_change;
         let note = self.note.text.clone();
-        with_options(self.into_options(), async |mut settings, request| {
+        with_options(crate::config::Purpose::Sending, self.into_options(), async |mut settings, request| {
             if accepts_deletes {
                 return commands::accept_deletes(settings, request.is_agreed, note).await;
             }

@@ -8,7 +8,7 @@ use clap::builder::PossibleValuesParser;
 
 use super::ConfigFile;
 use super::events::Note;
-use crate::commands::NewSink;
+use crate::commands::{NewLayout, NewSink};
 use crate::config::settings::Retention;
 use crate::{commands, destinations};
 
@@ -22,6 +22,11 @@ pub(super) struct NewConfig {
     /// The outbox table [default: the only one with "outbox" in its name, or of a known library]
     #[arg(long, value_name = "SCHEMA.TABLE")]
     table: Option<String>,
+    /// The columns of a new outbox; debezium gives the same table and records in both modes
+    ///
+    /// Without it, WAL mode uses debezium, and poll mode uses walpost. An existing table keeps its columns.
+    #[arg(long, value_name = "NAME")]
+    layout: Option<NewLayout>,
     /// Kafka's bootstrap servers
     #[arg(long, value_name = "HOST:PORT", default_value = "localhost:9092")]
     brokers: String,
@@ -39,14 +44,14 @@ pub(super) struct NewConfig {
 
 impl NewConfig {
     pub(super) fn into_options(self) -> commands::NewConfig {
-        let Self { url, table, brokers, sink, backfill, poll } = self;
+        let Self { url, table, layout, brokers, sink, backfill, poll } = self;
         let destination = destinations::kinds().find(|kind| sink.as_deref() == Some(kind.name));
         let sink = match destination {
             Some(kind) => NewSink::Other(kind),
             None if sink.as_deref() == Some("stdout") => NewSink::Stdout,
             None => NewSink::Kafka(brokers),
         };
-        commands::NewConfig { url, table, sink, with_backfill: backfill, is_polling: poll }
+        commands::NewConfig { url, table, layout, sink, with_backfill: backfill, is_polling: poll }
     }
 }
 

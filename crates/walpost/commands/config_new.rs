@@ -24,6 +24,7 @@ mod url;
 
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::table::TableName;
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
@@ -31,7 +32,7 @@ use walpost_postgres::internal::discovery;
 
 use self::draft::Draft;
 use self::facts::Facts;
-use self::file::{Outbox, Request};
+use self::file::{Outbox, Request, Slot};
 use self::library::Library;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::{self, Process};
@@ -46,9 +47,19 @@ use crate::output;
 pub(crate) struct NewConfig {
     pub(crate) url: String,
     pub(crate) table: Option<String>,
+    pub(crate) layout: Option<NewLayout>,
     pub(crate) sink: NewSink,
     pub(crate) with_backfill: bool,
     pub(crate) is_polling: bool,
+}
+
+/// The columns of an outbox that does not exist yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum NewLayout {
+    /// id, aggregatetype, aggregateid, type and payload
+    Debezium,
+    /// Other names, and further columns for headers
+    Walpost,
 }
 
 /// The sink of a new file.
@@ -78,7 +89,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let found = choice::find(&sql, name).await?;
     let request = Request {
         deduplicates: matches!(options.sink, NewSink::Other(_)),
-        slot: discovery::other_slot_name(&sql).await?,
+        slot: slot(&sql, found.as_ref().map(|(name, _)| name)).await?,
         has_password: url != options.url,
         url: &url,
         with_backfill: options.with_backfill,
@@ -92,13 +103,8 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
             role.name
         );
     }
-    let init = init_step(&role, &request);
     let Some((name, table)) = found else {
-        let mut draft = file::starter(&request);
-        file::sink(&mut draft, &options.sink, true);
-        output::bytes(draft.text().as_bytes());
-        complain!("note: no outbox was found, so the file describes a new one; if you have one, name it with --table");
-        output::error_line(Hint::new("save the output as walpost.toml, ").append(init).shell(" --with-outbox"));
+        print_starter(options, &request, &role);
         return Ok(());
     };
     let library = Library::of(table.columns.iter().map(|column| column.name.as_str()));
@@ -134,8 +140,36 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     if !draft.is_incomplete {
         try_rows(&sql, &tried).await;
     }
-    print_next_step(&draft, init);
+    print_next_step(&draft, init_step(&role, &request));
     Ok(())
+}
+
+/// Returns the slot of the new relay.
+async fn slot(sql: &sql::Session, table: Option<&TableName>) -> Result<Slot, SetupError> {
+    if let Some(table) = table
+        && let Some(name) = discovery::name_beside_other_relay(sql, table).await?
+    {
+        return Ok(Slot::BesideOtherRelay(name));
+    }
+    Ok(discovery::other_slot_name(sql).await?.map_or(Slot::Default, Slot::BesideOtherDatabase))
+}
+
+/// Prints the file for a database without an outbox, and the step that creates one.
+fn print_starter(options: &NewConfig, request: &Request<'_>, role: &inspect::Role) {
+    let mut draft = file::starter(request, options.layout);
+    file::sink(&mut draft, &options.sink, true);
+    output::bytes(draft.text().as_bytes());
+    complain!("note: no outbox was found, so the file describes a new one; if you have one, name it with --table");
+    if options.layout.is_none() && request.is_polling {
+        complain!("note: for the same table and records as in WAL mode, add --layout debezium");
+    }
+    let mut step =
+        Hint::new("save the output as walpost.toml, ").append(init_step(role, request)).shell(" --with-outbox");
+    if !role.may_create {
+        let migration = format!("config sql --short --with-outbox --grant-to {}", support::role_argument(&role.name));
+        step = step.text("; for a migration instead, run: ").walpost(migration);
+    }
+    output::error_line(step);
 }
 
 /// Returns why walpost cannot publish a library's table.

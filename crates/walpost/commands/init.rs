@@ -136,6 +136,7 @@ async fn finish(settings: &Settings) -> Result<(), SetupError> {
         report!("{access}");
     }
     let mut warnings = checks::exposed_dead_letters(&context).await?;
+    warnings.extend(checks::exposed_outboxes(&context).await?);
     warnings.extend(checks::shared_ids(&context).await?);
     warnings.extend(checks::marker_indexes(&context).await?);
     for finding in warnings.iter().chain(&context.trial().await.findings) {

@@ -3,6 +3,8 @@
 //! References are expanded in every string value. Under `[outbox.router]`, `${NAME}` is a regex group
 //! (`${routedByValue}`), so a variable is written `${env:NAME}` there. Elsewhere `$$` is one `$`, and a `$` before any
 //! character other than `{` and `$` is literal. References do not nest, and substituted text is not expanded again.
+//!
+//! A reference that is the password of a URL gets percent-encoded, because generated passwords often contain a slash.
 
 use std::io;
 use std::path::Path;
@@ -79,6 +81,7 @@ pub(super) fn expand(text: &str, env: &dyn Environment) -> Result<String, Vec<Ex
                 return Err(errors);
             };
             match resolve(reference, env) {
+                Ok(value) if is_password_of_url(&expanded, closed) => expanded.push_str(&encode_password(&value)),
                 Ok(value) => expanded.push_str(&value),
                 Err(error) => errors.push(error),
             }
@@ -93,6 +96,35 @@ pub(super) fn expand(text: &str, env: &dyn Environment) -> Result<String, Vec<Ex
     }
     expanded.push_str(rest);
     if errors.is_empty() { Ok(expanded) } else { Err(errors) }
+}
+
+/// Returns whether the text between `before` and `after` is the whole password of a URL.
+fn is_password_of_url(before: &str, after: &str) -> bool {
+    if !after.starts_with('@') {
+        return false;
+    }
+    let user = before.rsplit_once("://").and_then(|(_, login)| login.strip_suffix(':'));
+    user.is_some_and(|user| !user.contains([':', '/']))
+}
+
+/// Percent-encodes the characters of a password that would end it in a URL. A password that is already encoded stays
+/// as it is.
+fn encode_password(password: &str) -> String {
+    let is_escape = |rest: &str| rest.len() >= 2 && rest.bytes().take(2).all(|byte| byte.is_ascii_hexdigit());
+    let is_encoded =
+        password.contains('%') && password.split('%').skip(1).all(is_escape) && !password.contains(['/', '?']);
+    if is_encoded {
+        return password.to_owned();
+    }
+    let mut encoded = String::new();
+    for character in password.chars() {
+        if "%/?#@,[] ".contains(character) {
+            encoded += &format!("%{:02X}", u32::from(character));
+        } else {
+            encoded.push(character);
+        }
+    }
+    encoded
 }
 
 /// Expands only `${env:…}` and `${file:…}`, and leaves every other `$` to the router. The two syntaxes cannot clash,
@@ -199,6 +231,22 @@ mod tests {
         ];
         for (text, expected) in cases {
             assert_eq!(expand(text, &env()).unwrap(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_password_of_a_url_is_encoded_unless_it_already_is() {
+        for (password, expected) in [
+            ("q3Zk/8fT+u0=", "q3Zk%2F8fT+u0="),
+            ("a?b#c@d,e", "a%3Fb%23c%40d%2Ce"),
+            ("100%", "100%25"),
+            ("%41/", "%2541%2F"),
+            ("a%2Fb", "a%2Fb"),
+        ] {
+            let env = Fake::default().with_variable("P", password);
+            assert_eq!(expand("amqp://u:${P}@h/v", &env).unwrap(), format!("amqp://u:{expected}@h/v"));
+            assert_eq!(expand("amqp://h/v:${P}@", &env).unwrap(), format!("amqp://h/v:{password}@"));
+            assert_eq!(expand("password=${P}", &env).unwrap(), format!("password={password}"));
         }
     }
 

@@ -17,6 +17,12 @@ use super::raw::File;
 const PREFIX: &str = "WALPOST_";
 const SEPARATOR: &str = "__";
 
+/// The variable in which hosting platforms pass the URL of an application's database.
+const DATABASE_URL: &str = "DATABASE_URL";
+
+/// The variables by which libpq finds a database without a URL.
+pub(super) const LIBPQ_SELECTORS: [&str; 3] = ["PGHOST", "PGDATABASE", "PGSERVICE"];
+
 /// The byte offset and the line that stand for the first variable.
 const FIRST: usize = usize::MAX / 2;
 
@@ -95,7 +101,21 @@ impl Overrides {
                 overrides.ignored.push(Finding { key: name, place: None, reason: reason.to_owned() });
             }
         }
+        overrides.default_to_database_url(root, env);
         overrides
+    }
+
+    /// Uses the application's variable if neither `source.url` nor libpq's variables name a database.
+    fn default_to_database_url(&mut self, root: &mut DeTable<'_>, env: &dyn Environment) {
+        let has_url = root.get("source").is_some_and(|source| source.get_ref().get("url").is_some());
+        if has_url || LIBPQ_SELECTORS.iter().any(|name| env.variable(name).is_some()) {
+            return;
+        }
+        let Some(url) = env.variable(DATABASE_URL).filter(|url| !url.is_empty()) else { return };
+        let url = without_final_newline(&url).to_owned();
+        if set(root, &path_of("WALPOST_SOURCE__URL"), url, FIRST + self.names.len()).is_some() {
+            self.names.push(DATABASE_URL.to_owned());
+        }
     }
 
     /// Makes each finding about a variable name it.
@@ -109,29 +129,47 @@ impl Overrides {
     }
 }
 
-/// Replaces everything that only says how to reach a server. Some settings depend on whether the sink is Kafka.
-pub(super) fn remove_servers(root: &mut DeTable<'_>) {
+/// Replaces the address of the database and its login.
+pub(super) fn remove_database(root: &mut DeTable<'_>) {
     remove(
         root.get_mut("source"),
         &["password_file", "password_command", "aws_iam", "sslmode", "sslrootcert", "sslcert", "sslkey"],
     );
+    set_placeholder(root, "WALPOST_SOURCE__URL", "postgres://none@localhost/none");
+}
+
+pub(super) fn remove_registries(root: &mut DeTable<'_>) {
     if let Some(DeValue::Array(outboxes)) = root.get_mut("outbox").map(Spanned::get_mut) {
         for outbox in outboxes.iter_mut() {
             remove(Some(outbox), &["registry"]);
         }
     }
+}
+
+/// Replaces everything that only says how to reach a server. Some settings depend on whether the sink is Kafka.
+pub(super) fn remove_servers(root: &mut DeTable<'_>) {
+    remove_database(root);
+    remove_registries(root);
     root.remove("http");
     root.remove("reconcile");
-    let mut values = vec![("WALPOST_SOURCE__URL", "postgres://none@localhost/none"), ("WALPOST_SINK__TYPE", "null")];
     if root.remove("sink").is_some_and(|sink| sink.get_ref().get("kafka").is_some()) {
-        values.extend([("WALPOST_SINK__TYPE", "kafka"), ("WALPOST_SINK__KAFKA__BOOTSTRAP_SERVERS", "localhost:1")]);
-    }
-    for (name, value) in values {
-        set(root, &path_of(name), value.to_owned(), 0);
+        set_placeholder(root, "WALPOST_SINK__TYPE", "kafka");
+        remove_brokers(root);
+    } else {
+        set_placeholder(root, "WALPOST_SINK__TYPE", "null");
     }
 }
 
-fn remove(section: Option<&mut Spanned<DeValue<'_>>>, keys: &[&str]) {
+pub(super) fn remove_brokers(root: &mut DeTable<'_>) {
+    set_placeholder(root, "WALPOST_SINK__KAFKA__BOOTSTRAP_SERVERS", "localhost:1");
+}
+
+/// Sets the key that a variable of this name would set.
+fn set_placeholder(root: &mut DeTable<'_>, variable: &str, value: &str) {
+    set(root, &path_of(variable), value.to_owned(), 0);
+}
+
+pub(super) fn remove(section: Option<&mut Spanned<DeValue<'_>>>, keys: &[&str]) {
     if let Some(DeValue::Table(table)) = section.map(Spanned::get_mut) {
         for key in keys {
             table.remove(*key);

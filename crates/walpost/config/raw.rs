@@ -162,8 +162,8 @@ section! {
         /// The connection string, in libpq's format: `postgres://user:password@host:port/database?sslmode=verify-full`.
         /// The forms `host=db dbname=app user=walpost` and `jdbc:postgresql://db/app` also work, and
         /// `docs/connecting.md` lists the parameters. Omitted parts come from libpq's environment variables (`PGHOST`,
-        /// `PGPORT`, `PGUSER`, `PGPASSWORD`, `PGDATABASE` and so on). Required unless `PGHOST`, `PGDATABASE` or
-        /// `PGSERVICE` is set.
+        /// `PGPORT`, `PGUSER`, `PGPASSWORD`, `PGDATABASE` and so on). Defaults to the variable `DATABASE_URL`,
+        /// unless `PGHOST`, `PGDATABASE` or `PGSERVICE` is set.
         url: Option<Text> = None, "\"postgres://walpost@127.0.0.1:5432/app\"" | "\"postgres://walpost@127.0.0.1:5433/app\"";
         /// The path of a file that contains only the password. A final line break is ignored. walpost rereads the file
         /// for each connection, so rotating the password needs no restart. Use it for a mounted secret. Conflicts with

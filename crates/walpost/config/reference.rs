@@ -63,6 +63,9 @@ walpost expands these references in every string value:
 | `${file:/path}` | the content of the file, without its final line break |
 | `$$` | one `$`; a `$` before any character other than `{` and `$` is literal |
 
+A command does not need the variables and files that it has no use for. For example, `walpost status` works without
+the broker's password.
+
 Substituted text is not expanded again. Under `[outbox.router]`, only `${env:…}` and `${file:…}` are expanded, because
 the router uses `$` for regex groups: `\"route.topic.replacement\" = \"${env:TOPIC_PREFIX}.${routedByValue}\"`.
 

@@ -36,6 +36,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::wal::stream::{Engine, StreamSettings};
 use walpost_postgres::{ConnectionSettings, SlotName, poll};
 
+use super::Omitted;
 pub use super::raw::LogFormat;
 #[doc(hidden)]
 pub use crate::compat::in_config_settings::*;
@@ -52,6 +53,8 @@ pub struct Settings {
     /// If there is a `destination`, this is a placeholder, which the public loaders never return.
     sink: Sink,
     destination: Option<Destination>,
+    /// The secrets that this command has no use for, and could not read.
+    pub(crate) omitted: Omitted,
     /// Whether the operator has passed `--confirm-sink-change`.
     pub(crate) confirms_change: bool,
     dead_letter: DeadLetter,
@@ -108,6 +111,12 @@ impl Settings {
     #[must_use]
     pub fn dead_letter(&self) -> &DeadLetter {
         &self.dead_letter
+    }
+
+    /// Returns whether the checkpoint or the dead letters are in Kafka, where even an inspection must read them.
+    pub(super) fn keeps_state_in_kafka(&self) -> bool {
+        let has_dlq_topic = self.dead_letter.is_used() && !self.dead_letter.is_used_table();
+        !self.is_polling && (matches!(self.checkpoint.store, Store::Kafka(_)) || has_dlq_topic)
     }
 
     /// Returns the `[retention]` settings.

@@ -71,6 +71,9 @@ fn has_left_kafka(settings: &Settings, previous: Option<&Destination>) -> bool {
 fn sink_change(settings: &Settings, previous: Option<Destination>) -> Option<Finding> {
     let current = current(settings);
     let previous = previous.filter(|previous| *previous != current)?;
+    if previous.sink == current.sink && !settings.knows_sink_address() {
+        return None;
+    }
     let source = source(settings);
     let moved = format!("the events of {source} went to {}, and would now go to {}", previous.place, current.place);
     if is_broker(&previous) && !is_broker(&current) {
@@ -123,6 +126,10 @@ pub(crate) async fn adopt(
 /// Records the sink during setup. A source that is not new keeps the one that it had.
 pub(crate) async fn set_up(sql: &sql::Session, settings: &Settings, is_new: bool) -> Result<(), PostgresError> {
     let previous = previous(sql, settings).await?.filter(|_| !is_new);
+    // The relay records it at its first start.
+    if previous.is_none() && !settings.knows_sink_address() {
+        return Ok(());
+    }
     destination::store(sql, &source(settings), &previous.unwrap_or_else(|| current(settings))).await
 }
 

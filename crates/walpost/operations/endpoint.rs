@@ -31,6 +31,8 @@ pub(crate) enum Readiness {
     Unresponsive { address: SocketAddr },
     /// A relay responded, but requires a token that this configuration does not have.
     Unauthorized { address: SocketAddr },
+    /// A relay requires the token, and this user cannot read its file or variable.
+    WithoutToken { address: SocketAddr },
     /// A different relay or another program responded.
     Other { address: SocketAddr },
     /// This relay responded.
@@ -58,7 +60,7 @@ impl Readiness {
                 vec![finding.cause("it is frozen or stuck")]
             }
             Self::Unauthorized { address } => vec![token_rejected(*address)],
-            Self::NotQueried | Self::Unreachable { .. } | Self::Other { .. } => Vec::new(),
+            Self::NotQueried | Self::Unreachable { .. } | Self::WithoutToken { .. } | Self::Other { .. } => Vec::new(),
         }
     }
 
@@ -114,6 +116,9 @@ pub(crate) async fn query(settings: &Settings) -> Readiness {
         Err(FetchError::Unresponsive) => return Readiness::Unresponsive { address },
         Err(FetchError::Unreachable(reason)) => return Readiness::Unreachable { address, reason },
     };
+    if response["restricted"] == true && settings.omitted.http_token {
+        return Readiness::WithoutToken { address };
+    }
     if response["restricted"] == true {
         return Readiness::Unauthorized { address };
     }

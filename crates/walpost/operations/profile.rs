@@ -17,7 +17,7 @@ use crate::config::Settings;
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Profile {
     relay: String,
-    /// These are hashed, because a URL's path can be a secret.
+    /// These are hashed, because a URL's path can be a secret. The address is empty for a command that cannot read it.
     address: String,
     topics: String,
     /// The filters of each outbox.
@@ -43,7 +43,7 @@ impl Profile {
         }
         Self {
             relay: settings.name().to_owned(),
-            address: digest(&address),
+            address: if settings.knows_sink_address() { digest(&address) } else { String::new() },
             topics: digest(&topics.join(" ")),
             filters,
         }
@@ -56,7 +56,13 @@ impl Profile {
     /// Compares this instance with a running one. An error means that they are two relays. One that recorded nothing
     /// readable conflicts with none.
     pub(crate) fn compare(&self, running: &str) -> Option<Finding> {
-        let running: Self = serde_json::from_str(running).ok().filter(|running| running != self)?;
+        let mut running: Self = serde_json::from_str(running).ok()?;
+        if self.address.is_empty() {
+            running.address.clear();
+        }
+        if running == *self {
+            return None;
+        }
         let name = &running.relay;
         let cause = if self.relay != running.relay && self.address != running.address {
             "has another name and another destination"

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::internal::continuity::{Change, Event};
 use walpost_core::internal::lasting::log_finding;
-use walpost_core::internal::{Finding, Hint, Severity};
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
@@ -28,6 +28,7 @@ use crate::backends::dlq::AnyDlq;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::hint::quoted;
 use crate::operations::continuity::{self, Continuity, report};
 use crate::operations::error::{SetupError, start_error};
 use crate::operations::rows::coverage;
@@ -193,8 +194,36 @@ impl Preparation {
             findings.extend(backfill::pending(&self.sql, settings, true).await?.into_iter().filter_map(Result::err));
         }
         findings.extend(self.marker_indexes(settings).await?);
+        findings.extend(self.slot_of_other_outbox(settings).await?);
+        if self.plan.creates_slot() && self.facts.checkpoint.is_none() {
+            let tables: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
+            findings.extend(setup::exposed_to_web(&self.sql, &tables, Severity::Error).await?);
+        }
         self.plan.findings.extend(findings);
         Ok(())
+    }
+
+    /// Refuses a second file that has the slot of another relay by default. One of the two relays would stand by for
+    /// ever. A renamed outbox is still published, so it does not count.
+    async fn slot_of_other_outbox(&self, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
+        let outboxes = settings.outboxes();
+        let is_published = |table: &TableName| self.facts.publications.iter().any(|publication| publication.has(table));
+        let are_new = !outboxes.is_empty() && !outboxes.iter().any(|outbox| is_published(&outbox.table));
+        if self.wanted.caller != Caller::Operator || self.facts.slot.is_none() || !are_new {
+            return Ok(None);
+        }
+        let records = added_outboxes::records(&self.sql, settings).load().await?;
+        let shares_an_outbox = records.iter().any(|record| added_outboxes::is_listed(settings, &record.columns.table));
+        let Some(record) = records.first().filter(|_| !shares_an_outbox) else { return Ok(None) };
+        let other = record.columns.table.to_string();
+        let message =
+            format!("the slot \"{}\" belongs to the relay of {other}, which this file does not list", settings.slot());
+        let hint = Hint::new(
+            "add this [[outbox]] to that relay's file, or give this relay its own slot and publication under \
+             [source]. If this table replaces that one, first run: ",
+        )
+        .walpost(format!("init --retire {}", quoted(&other)));
+        Ok(Some(Finding::error(codes::SLOT_OF_OTHER_OUTBOX, "source.slot", message, hint)))
     }
 
     /// Returns an error for each index that would reject the application's inserts. For an outbox of a relay that has

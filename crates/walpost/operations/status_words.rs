@@ -1,12 +1,18 @@
-//! The usual words for a row that needs no more work. They only shape proposals and the severity of findings.
+//! The usual words for the state of a row. They only shape proposals and the severity of findings.
 
 const SENT: &str = "sent published processed completed complete done delivered dispatched succeeded success successful \
                     relayed acked acknowledged finished sendsuccess";
+const PENDING: &str = "0 new pending created ready queued waiting unsent unprocessed unpublished";
 const SKIPPED: &str = "cancelled canceled skipped ignored discarded expired";
 
 /// Returns whether a status says that its row is published.
 pub(crate) fn means_sent(value: &str) -> bool {
     SENT.split(' ').any(|word| word == plain(value))
+}
+
+/// Returns whether a status says that its row is new.
+pub(crate) fn means_pending(value: &str) -> bool {
+    PENDING.split(' ').any(|word| word == plain(value))
 }
 
 /// Returns whether a status says that its row must not be published.

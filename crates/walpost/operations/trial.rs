@@ -2,6 +2,7 @@
 //!
 //! The findings name columns, topics and rules, but never quote a payload.
 
+mod insert_order;
 mod rows;
 pub(crate) mod statuses;
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use rows::Sample;
 use tokio::time::Instant;
-use walpost_core::connect::postgres_text::oid;
+use walpost_core::connect::postgres_text::{Kind, oid};
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::internal::{Finding, RouteError, Severity, codes, is_quotable};
@@ -28,6 +29,7 @@ use super::rows::tables;
 use super::schema_check;
 use crate::config::Settings;
 use crate::operations::rows::coverage;
+use crate::wall_clock::wall_clock;
 
 /// No further table is tried after this time, apart from the first few, however distant the database is.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
@@ -38,6 +40,11 @@ const SCHEMA_LIMIT: Duration = Duration::from_secs(2);
 
 /// The most topics, and the most causes of failure, that are listed for one outbox.
 const MAX_LISTED: usize = 10;
+
+const MINUTE_MS: i64 = 60_000;
+
+/// Clocks differ by less than this, and time zones by more.
+const MAX_LEAD_MS: i64 = 20 * MINUTE_MS;
 
 /// The result of trying rows.
 #[derive(Debug, Default)]
@@ -83,6 +90,7 @@ impl Trial {
                 Ok(Some(sample)) => {
                     trial.findings.extend(table.large_object_in_text(sql, &sample).await?);
                     trial.findings.extend(table.repeated_id(&sample));
+                    trial.findings.extend(insert_order::finding(settings, &sample));
                     table.try_rows(&sample, Instant::now() + SCHEMA_LIMIT, &mut trial).await;
                 }
                 Ok(None) => {}
@@ -163,11 +171,13 @@ impl TableTrial<'_> {
         columns.sort_unstable();
         columns.dedup();
         columns.retain(|column| tables::is_published(column, outbox, shape, publications));
+        let routed = columns.len();
+        columns.extend(insert_order::further_columns(settings, outbox, shape));
         let order_by = newest_first_by(settings, outbox, shape);
         let filter = tables::publication_filter(outbox, publications);
         let rows = newest_rows(sql, &outbox.table, shape, &columns, order_by, filter.as_deref()).await?;
         Ok(rows.map(|sampled| {
-            Some(Sample { outbox, shape, columns, description: sampled.description(), rows: sampled.rows })
+            Some(Sample { outbox, shape, columns, routed, description: sampled.description(), rows: sampled.rows })
         }))
     }
 
@@ -201,6 +211,7 @@ impl TableTrial<'_> {
         let mut passed = 0;
         let mut tombstones = 0;
         let mut filtered = 0;
+        let mut timestamps = Vec::new();
         let matches_before = self.rule_matches();
         for result in sample.route(&self.outbox.router, deadline).await {
             match result.and_then(|record| self.fit_for_sink(record)) {
@@ -208,6 +219,7 @@ impl TableTrial<'_> {
                     passed += 1;
                     tombstones += usize::from(record.value.is_none());
                     topics.insert(record.topic.to_string());
+                    timestamps.push(record.timestamp_ms);
                 }
                 Err(RouteError::Rejected(error)) => {
                     let cause = code::split(&error.reason).0.unwrap_or_default().to_owned();
@@ -218,6 +230,7 @@ impl TableTrial<'_> {
             }
         }
         trial.findings.extend(self.filtered(sample, filtered));
+        trial.findings.extend(self.dated_ahead(sample, &timestamps));
         let rows = &sample.description;
         let severity = if passed == 0 { Severity::Error } else { Severity::Warning };
         for (count, reason) in failures.into_values().take(MAX_LISTED) {
@@ -233,16 +246,7 @@ impl TableTrial<'_> {
                 Finding::new(severity, codes::ROWS_WOULD_WAIT, &self.subject, message, "").because(&pending.reason),
             );
         }
-        if tombstones > 0 {
-            let message =
-                format!("{tombstones} of {rows} would have no value, which deletes the key from a compacted topic");
-            trial.findings.push(Finding::warning(
-                codes::ROWS_WITHOUT_PAYLOAD,
-                &self.subject,
-                message,
-                "fill their payload, unless that is intended",
-            ));
-        }
+        trial.findings.extend(self.tombstones(sample, tombstones));
         if passed > 0 {
             let message = format!("{passed} of {rows} route to {}", listed(&topics));
             trial.findings.push(Finding::note(codes::ROWS_TRIED, &self.subject, message, ""));
@@ -251,6 +255,39 @@ impl TableTrial<'_> {
         trial.topics.extend(topics.clone());
         trial.topics_by_table.insert(self.outbox.table.clone(), topics);
         trial.findings.extend(self.unmatched_fields(sample));
+    }
+
+    fn tombstones(&self, sample: &Sample<'_>, count: usize) -> Option<Finding> {
+        let rows = &sample.description;
+        let message = format!("{count} of {rows} would have no value, which deletes the key from a compacted topic");
+        let hint = "fill their payload, unless that is intended";
+        (count > 0).then(|| Finding::warning(codes::ROWS_WITHOUT_PAYLOAD, &self.subject, message, hint))
+    }
+
+    /// Warns about records whose timestamps are in the future, as they are if the application writes its local time.
+    fn dated_ahead(&self, sample: &Sample<'_>, timestamps_ms: &[i64]) -> Option<Finding> {
+        let column = self.outbox.router.options().table_field_event_timestamp.as_deref()?;
+        let now_ms = wall_clock().unix_millis();
+        let leads = timestamps_ms.iter().map(|timestamp| timestamp.saturating_sub(now_ms));
+        let ahead: Vec<i64> = leads.filter(|lead| *lead > MAX_LEAD_MS).collect();
+        let minutes = ahead.iter().max()?.saturating_add(MINUTE_MS / 2) / MINUTE_MS;
+        let mut message = format!(
+            "{} of {} would get a timestamp in the future, because column \"{column}\" is up to {} h {} min ahead",
+            ahead.len(),
+            sample.description,
+            minutes / 60,
+            minutes % 60
+        );
+        if self.settings.kafka().is_some() {
+            message += ". By default, Kafka 4 rejects a record that is more than an hour ahead";
+        }
+        let hint = match self.shape.kind_of(column) {
+            Some(Kind::Timestamp) => {
+                "set time_zone in [[outbox]] to the zone in which the application writes that column"
+            }
+            _ => "correct the time that the application writes, or remove \"table.field.event.timestamp\"",
+        };
+        Some(Finding::warning(codes::ROWS_DATED_AHEAD, &self.subject, message, hint))
     }
 
     /// A mistyped filter would otherwise skip every row without a sign.

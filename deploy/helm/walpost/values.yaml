@@ -21,6 +21,9 @@ config:
   #   url: postgres://walpost@postgres:5432/app?sslmode=verify-full
   outbox:
     - table: public.outbox
+      # Recommended for a new outbox. The header then has each event's type.
+      # layout: debezium
+      # type_header: eventType
   # Recommended, unless you use exactly-once delivery. Events then wait for a missing topic or a rollout.
   # dead_letter:
   #   on_closed_route: defer
@@ -28,6 +31,7 @@ config:
     type: kafka
     # kafka:
     #   bootstrap.servers: kafka:9092
+    #   compression.type: none # The default is lz4, which KafkaJS cannot read without a plugin.
   http:
     # The probes and the PodMonitor use this port. Use "[::]:9464" in an IPv6 cluster.
     listen: "0.0.0.0:9464"
@@ -43,9 +47,10 @@ secret:
   #   WALPOST_HTTP__TOKEN: http-token
 
 init:
-  # Runs `walpost init` in a Job before each installation and upgrade.
+  # Runs `walpost init` in a Job before each installation and upgrade. The relay's role suffices after the migration of
+  # docs/migrations.md.
   enabled: false
-  # Its options, such as [--with-outbox, --grant-to, walpost].
+  # Its options, such as [--with-outbox, --grant-to, walpost] for an administrator's role.
   args: []
   # Further variables, and a Secret to mount at /run/secrets/job, for a role with more privileges than the relay's.
   extraEnv: []

@@ -133,7 +133,7 @@ fn a_staging_copy_sends_only_its_own_events() {
 
         shell.run(&format!(
             "psql $ADMIN_URL -c \"INSERT INTO outbox ({}) VALUES ('order', 2, 'T', '9')\"",
-            mode.columns()
+            shop.columns
         ));
         let sent = shell.run("walpost run -c staging.toml --drain --confirm-sink-change").output;
         assert!(sent.lines().count() == 1 && sent.contains(r#""value":"9""#), "{sent}");

@@ -38,7 +38,7 @@ fn the_script_for_ci_passes_repeatedly() {
     for mode in MODES {
         let shop = prepare(mode);
         let shell = shell(&shop);
-        let insert = format!("INSERT INTO outbox ({}) VALUES ('order', 1, 'T', '1')", mode.columns());
+        let insert = format!("INSERT INTO outbox ({}) VALUES ('order', 1, 'T', '1')", shop.columns);
         fs::write(
             shell.directory().join("write-events"),
             format!("psql {} -c \"{insert}\"", shop.url(Role::Application)),

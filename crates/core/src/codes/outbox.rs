@@ -12,6 +12,12 @@ section! {
     ROWS_NOT_TRIED = "rows_not_tried": "The table is empty, or the role may not read it, or reading it took too long.";
     ROWS_WOULD_FAIL = "rows_would_fail": "Some of the newest rows would become dead letters, for the given reason.";
     ROWS_WITHOUT_PAYLOAD = "rows_without_payload": "Some of the rows that were tried would become tombstones.";
+    ROWS_DATED_AHEAD = "rows_dated_ahead":
+        "Some of the newest rows would get a record timestamp in the future. Set `time_zone` in `[[outbox]]`.";
+    ROWS_INSERTED_OUT_OF_ORDER = "rows_inserted_out_of_order":
+        "The application inserts a transaction's events in the order of their IDs, and not of their times.";
+    OUTBOX_EXPOSED = "outbox_exposed" (Lasting):
+        "Supabase's role `anon` can read the outbox. Revoke its privileges.";
     ROWS_WOULD_WAIT = "rows_would_wait": "Some of the newest rows need a schema that the registry did not supply.";
     REDACTION_UNMATCHED = "redaction_unmatched": "A rule matches nothing in the tried rows or the contracts. Check it.";
     PAYLOAD_LARGE_OBJECT = "payload_large_object":

@@ -31,6 +31,8 @@ section! {
     SLOT_WRONG_PLUGIN = "slot_wrong_plugin": "The slot does not use `pgoutput`. Choose another `source.slot`.";
     SLOT_WRONG_DATABASE = "slot_wrong_database":
         "The slot belongs to another database. Correct `source.url` or `source.slot`.";
+    SLOT_OF_OTHER_OUTBOX = "slot_of_other_outbox":
+        "The slot belongs to the relay of another table. List both tables in one file, or set another `source.slot`.";
     SLOT_UNUSABLE = "slot_unusable": "`init` found a slot that walpost cannot read. Choose another `source.slot`.";
     SLOT_BEFORE_PUBLICATION = "slot_before_publication":
         "The slot has WAL from a time when its publication did not exist. Run `walpost repair --fill`.";

@@ -128,8 +128,9 @@ pub(super) const SNAPSHOTS: Group = Group {
         "snapshot.query.mode.custom.name", "", "2.6" .. "", Needless: "a backfill has no such setting.";
         "snapshot.isolation.mode", "serializable", "3.0" .. "", Needless: "a backfill has no such setting.";
         "snapshot.include.collection.list", "", "1.4" .. "", Needless: "a backfill has no such setting.";
-        "snapshot.select.statement.overrides", "", "0.9" .. "", Better: "use `where` under `[outbox.backfill]`.";
-        "snapshot.select.statement.overrides.*", "", "0.9" .. "", Better: "use `where` under `[outbox.backfill]`.";
+        "snapshot.select.statement.overrides", "", "0.9" .. "", Better: "each table's backfill has its own `where`.";
+        "snapshot.select.statement.overrides.*", "", "0.9" .. "", Better:
+            "with `--first-start`, its condition becomes `where` under `[outbox.backfill]`.";
         "snapshot.lock.timeout.ms", "10000", "0.9" .. "", Needless: "a backfill has no such setting.";
         "snapshot.delay.ms", "0", "0.9" .. "", Needless: "a backfill has no such setting.";
         "snapshot.fetch.size", "10240", "0.9" .. "", Needless: "a backfill has no such setting.";

@@ -9,7 +9,8 @@ pub(super) const FRAMEWORK: Group = Group {
     entries: entries! {
         "name", "", "" .. "", Same:
             "the importer names the file after it. The relay's `name` defaults to the slot name.";
-        "connector.class", "", "" .. "", Same: "only the PostgreSQL connector can be imported.";
+        "connector.class", "", "" .. "", Same:
+            "only the PostgreSQL connector can be imported, and Confluent Cloud's `PostgresCdcSourceV2`.";
         "tasks.max", "1", "" .. "", Needless: "one relay reads one slot, just as a PostgreSQL connector has one task.";
         "tasks.max.enforce", "true", "" .. "", Needless:
             "one relay reads one slot, just as a PostgreSQL connector has one task.";
@@ -143,8 +144,9 @@ pub(super) const TRANSFORMS: Group = Group {
              docs/outboxes.md, or on PostgreSQL 15 and later with a row filter (WHERE) of the publication.";
         "io.debezium.transforms.ContentBasedRouter", "", "1.2" .. "", Decide:
             "walpost does not run scripts; write the topic into the route.by.field column.";
-        "org.apache.kafka.connect.transforms.InsertHeader", "", "" .. "", Decide:
-            "add the header to constant_headers in [[outbox]].";
+        "org.apache.kafka.connect.transforms.InsertHeader", "", "" .. "", Same:
+            "becomes `constant_headers` in `[[outbox]]`, if it follows the router and has a word or an integer as its \
+             value. You decide any other.";
         "org.apache.kafka.connect.transforms.DropHeaders", "", "" .. "", Decide:
             "records have the headers that the router adds; set extended.headers.enabled = false to drop the context \
              headers.";

@@ -260,7 +260,11 @@ fn timestamp_advice(record: &Undelivered<'_>, now_ms: i64) -> String {
         }
         Some(ms) => (
             format!("{} ({origin}) is further ahead than the topic's {after} allows", format_timestamp(ms)),
-            "correct the clocks, or ",
+            if is_dated_by_row {
+                "if that column holds local time, set time_zone in [[outbox]]. Otherwise correct the clocks, or "
+            } else {
+                "correct the clocks, or "
+            },
             allow_future,
         ),
         None => (

@@ -128,7 +128,7 @@ pub(crate) fn no_logical_wal(server: &Server) -> Option<Finding> {
     let remedy = Hint::new("run: ")
         .sql("ALTER SYSTEM SET wal_level = logical")
         .text(", and restart PostgreSQL, or use poll mode, which needs neither: ")
-        .shell("walpost config new --poll --url URL");
+        .shell("walpost config new --poll --layout debezium --url URL");
     (server.wal_level != "logical").then(|| Finding::error(codes::WAL_LEVEL_NOT_LOGICAL, "wal_level", message, remedy))
 }
 

@@ -232,3 +232,19 @@ pub async fn admits_only(
     let literals = Vec::from_iter(values.iter().map(|value| format!("'{value}'::text")));
     Ok(constraints.contains(&format!("({column} = ANY (ARRAY[{}]))", literals.join(", "))))
 }
+
+/// Returns a name for the slot and the publication of a table, if the default ones serve only other tables.
+///
+/// # Errors
+/// The session has ended.
+pub async fn name_beside_other_relay(session: &Session, table: &TableName) -> Result<Option<String>, Error> {
+    const NAME: &str = "
+SELECT left(regexp_replace(lower(concat_ws('_', 'walpost', left(current_database(), 16), $1::text, $2::text)),
+                           '[^a-z0-9]', '_', 'g'), 63)
+FROM pg_publication
+WHERE pubname = 'walpost' AND NOT puballtables
+    AND EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = pg_publication.oid)
+    AND NOT EXISTS (SELECT FROM pg_publication_tables
+                    WHERE (pubname::text, schemaname::text, tablename::text) = ('walpost', $1, $2))";
+    Ok(session.query_values(NAME, &[&table.schema, &table.table]).await?.pop())
+}

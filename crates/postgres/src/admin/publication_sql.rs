@@ -62,6 +62,8 @@ pub(crate) fn dropped_hint(name: &str, tables: &[TableName]) -> Hint {
         .walpost("repair --fill --since TIME")
         .text(", with a TIME before the drop; to accept the gap instead, run: ")
         .walpost("repair --recreate --accept-gap")
+        .text("; to reset a development database, run: ")
+        .walpost("remove --accept-loss --yes")
 }
 
 /// Returns the quoted table names, separated by commas.

@@ -4,6 +4,7 @@
 //! an error instead of being silently ignored. Passwords never appear in output, including `Debug` output.
 
 pub(crate) mod attempt;
+mod drivers;
 mod jdbc;
 mod keywords;
 mod parameters;

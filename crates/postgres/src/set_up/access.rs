@@ -1,6 +1,7 @@
 //! Finds out who can read the relay's tables.
 
 pub(crate) mod foreign_code;
+pub(crate) mod web_roles;
 
 use std::fmt;
 

@@ -8,6 +8,7 @@ use walpost_core::internal::Finding;
 use walpost_core::router::outbox::Outbox;
 
 use self::insert::Insert;
+use super::polled_table::NewTable;
 use super::{Action, Step, WantedEnqueue, reference_table};
 use crate::admin::inspect::Table;
 use crate::client::identifier::{do_block, quote_literal, quote_table};
@@ -45,30 +46,41 @@ pub(super) struct Columns<'a> {
 }
 
 impl<'a> Columns<'a> {
-    /// Returns the columns that an outbox has after the setup. `existing` is its table before that.
-    pub(super) fn after_setup(wanted: &'a WantedEnqueue, existing: Option<&Table>, is_polling: bool) -> Self {
-        let mut columns = match existing {
-            Some(table) if is_polling => {
-                Self { table: Some(table.clone()), added: wanted.outbox.router.required_columns() }
+    /// Returns the columns that an existing outbox has after the setup.
+    pub(super) fn of_existing(wanted: &'a WantedEnqueue, table: &Table, is_polling: bool) -> Self {
+        let mut added = Vec::new();
+        if is_polling {
+            added.extend(wanted.outbox.router.required_columns());
+            added.push(wanted.schedule.as_str());
+        }
+        Self { table: Some(table.clone()), added }
+    }
+
+    /// Returns the columns of a new outbox. `polled` is the table of poll mode.
+    pub(super) fn of_new(wanted: &'a WantedEnqueue, polled: Option<NewTable>) -> Self {
+        match polled {
+            Some(NewTable::Debezium) => Self { table: Some(reference_table()), added: vec![&wanted.schedule] },
+            None if !wanted.has_walpost_layout => Self { table: Some(reference_table()), added: Vec::new() },
+            Some(NewTable::Walpost) | None => {
+                let mut added = REFERENCE_COLUMNS.to_vec();
+                added.push(&wanted.schedule);
+                Self { table: None, added }
             }
-            Some(table) => return Self { table: Some(table.clone()), added: Vec::new() },
-            None if is_polling || wanted.has_walpost_layout => Self { table: None, added: REFERENCE_COLUMNS.to_vec() },
-            None => return Self { table: Some(reference_table()), added: Vec::new() },
-        };
-        columns.added.push(&wanted.schedule);
-        columns
+        }
     }
 
     /// Returns the columns that the configuration promises.
-    fn assumed(wanted: &'a WantedEnqueue, is_default_polled_table: bool) -> Self {
+    fn assumed(wanted: &'a WantedEnqueue, polled: Option<NewTable>) -> Self {
         let router = &wanted.outbox.router;
         let mut added = router.required_columns();
         added.push(&router.extensions().type_column);
-        if wanted.has_walpost_layout || is_default_polled_table {
+        if wanted.has_walpost_layout || polled == Some(NewTable::Walpost) {
             added.extend(REFERENCE_COLUMNS);
-            added.push(&wanted.schedule);
         } else {
             added.extend([router.options().route_by_field.as_str(), "aggregatetype"]);
+        }
+        if wanted.has_walpost_layout || polled.is_some() {
+            added.push(&wanted.schedule);
         }
         Self { table: None, added }
     }
@@ -105,9 +117,9 @@ pub(super) fn sql(outbox: &Outbox, columns: &Columns<'_>, schedule: &str) -> Res
 }
 
 /// Like [`sql`], for a table that was not read. The SQL fails unless the columns' types need no cast.
-pub(super) fn assuming(wanted: &WantedEnqueue, is_default_polled_table: bool) -> Result<String, Finding> {
+pub(super) fn assuming(wanted: &WantedEnqueue, polled: Option<NewTable>) -> Result<String, Finding> {
     let outbox = &wanted.outbox;
-    let insert = Insert::new(outbox, &Columns::assumed(wanted, is_default_polled_table), &wanted.schedule)?;
+    let insert = Insert::new(outbox, &Columns::assumed(wanted, polled), &wanted.schedule)?;
     let mut rows = Vec::new();
     for (argument, column) in &insert.columns {
         let types = match *argument {

@@ -95,7 +95,7 @@ impl Facts {
             }
         }
         if wanted.caller != Caller::Check {
-            facts.relays = Relays::read(session, wanted.grant_to.as_deref()).await?;
+            facts.relays = Relays::read(session, wanted).await?;
         }
         if wanted.caller == Caller::Operator {
             facts.owners = Some(Owners::read(session, wanted).await?);

@@ -1,18 +1,88 @@
-//! Builds the SQL of poll mode's default table, and of the indexes that every polled table needs.
+//! Builds the SQL of the tables that poll mode can create, and of the indexes that every polled table needs.
 
 use sha2::{Digest as _, Sha256};
+use walpost_core::connect::postgres_text::Kind;
+use walpost_core::internal::{Finding, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
+use super::plan::subject_of;
+use super::state_columns::{StateColumn, state_columns};
+use super::{PollSource, reference_table};
 use crate::client::identifier::{do_block, quote_identifier, quote_table};
-use crate::objects::outboxes::{BLOCKING_INDEX, POLLED, READY_INDEX, TIMED_INDEX, for_table};
+use crate::objects::outboxes::{
+    BLOCKING_INDEX, DEBEZIUM, ID_INDEX, POLLED, READY_INDEX, REFERENCE_COLUMNS, TIMED_INDEX, for_table,
+};
 use crate::objects::{Functions, without_schema};
-use crate::poll::Options;
 use crate::poll::sql::Sql;
+use crate::poll::{Columns, Options};
+
+/// The constraint on the status column of a new table. With it, a check need not search the rows for other values.
+const STATUS_CHECK: &str = "CHECK (status IN ('pending', 'processing', 'sent', 'dead'))";
 
 /// The storage parameters of the default table, which an existing one also gets.
 pub(super) const AUTOVACUUM: &str =
     "autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 50000, vacuum_index_cleanup = on";
+
+/// A table that poll mode can create.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NewTable {
+    /// The table of the layout `walpost`.
+    Walpost,
+    /// The table of WAL mode, with the relay's state columns beside Debezium's.
+    Debezium,
+}
+
+impl NewTable {
+    /// Returns the table that has every column of the configuration, or an error that says what both lack.
+    pub(super) fn of(source: &PollSource) -> Result<Self, Box<Finding>> {
+        let defaults = Options::default();
+        let options = &source.options;
+        let refusal = |problem: &str, hint: &str| {
+            let message = format!("the table that walpost creates in poll mode {problem}");
+            Err(Box::new(Finding::error(codes::COLUMN_MISSING, subject_of(&source.outbox.table), message, hint)))
+        };
+        let lacks = |part: &str| {
+            refusal(&format!("would not have {part}"), "remove that setting, or create the table yourself")
+        };
+        let routed = source.outbox.router.required_columns();
+        let debezium = reference_table();
+        let is_in_debezium = |name: &str| debezium.kind_of(name).is_some();
+        let missing = routed.iter().find(|name| !REFERENCE_COLUMNS.contains(name));
+        let table = match missing {
+            None => Self::Walpost,
+            Some(_) if routed.iter().all(|name| is_in_debezium(name)) => Self::Debezium,
+            Some(name) => {
+                let name = routed
+                    .iter()
+                    .find(|name| !is_in_debezium(name) && !REFERENCE_COLUMNS.contains(name))
+                    .unwrap_or(name);
+                return lacks(&format!("the column \"{name}\""));
+            }
+        };
+        let expected = match table {
+            Self::Walpost => defaults.columns,
+            Self::Debezium => Columns { id: options.columns.id.clone(), ..defaults.columns },
+        };
+        if options.columns != expected || options.statuses != defaults.statuses {
+            return lacks("what [poll.columns] or [poll.statuses] names");
+        }
+        if table == Self::Debezium && debezium.kind_of(&options.columns.id).is_some_and(|kind| !Kind::is_integer(kind))
+        {
+            let problem = "needs an integer that gives the order of its rows, and Debezium's columns have none";
+            return refusal(problem, "add id = \"walpost_id\" under [poll.columns]");
+        }
+        Ok(table)
+    }
+
+    /// Returns the statements that create the table and its indexes, without a final semicolon.
+    pub(super) fn sql(self, source: &PollSource) -> String {
+        match self {
+            Self::Walpost => polled_table_sql(&source.outbox, &source.options),
+            Self::Debezium => debezium_table_sql(&source.outbox, &source.options),
+        }
+    }
+}
 
 /// An index that polling needs.
 pub(super) struct Index {
@@ -53,12 +123,13 @@ impl Index {
     /// Returns the statement that creates the index while it blocks writers.
     pub(super) fn create(&self, table: &TableName) -> String {
         let name = quote_identifier(&self.name_on(table));
-        format!("CREATE INDEX {name} ON {} {}", quote_table(table), self.definition)
+        let unique = if self.is_unique { "UNIQUE " } else { "" };
+        format!("CREATE {unique}INDEX {name} ON {} {}", quote_table(table), self.definition)
     }
 }
 
 /// Shortens the table's name so that PostgreSQL, which keeps 63 bytes, does not cut the suffix off.
-fn name_with(table: &TableName, suffix: &str) -> String {
+pub(super) fn name_with(table: &TableName, suffix: &str) -> String {
     let name = &table.table;
     format!("{}{suffix}", &name[..name.floor_char_boundary(63 - suffix.len())])
 }
@@ -81,6 +152,33 @@ pub fn polled_table_sql(outbox: &Outbox, options: &Options) -> String {
     format!("{create_table}\n{}", statements.join(";\n"))
 }
 
+/// Returns the statements that create the table of WAL mode, and then add what `init` would add for a switch of modes.
+fn debezium_table_sql(outbox: &Outbox, options: &Options) -> String {
+    let mut clauses = Vec::new();
+    for StateColumn { name, definition, .. } in state_columns(options) {
+        let check = if name == options.columns.status { format!(" {STATUS_CHECK}") } else { String::new() };
+        clauses.push(format!("ADD COLUMN {} {definition}{check}", quote_identifier(name)));
+    }
+    clauses.push(format!("SET ({AUTOVACUUM})"));
+    let sql = Sql::new(outbox, options, Some(&reference_table()));
+    let on_id = Index { suffix: ID_INDEX, is_unique: true, definition: format!("({})", sql.columns.id) };
+    let mut indexes = vec![on_id.create(&outbox.table)];
+    indexes.extend(Index::partial(&sql).map(|index| index.create(&outbox.table)));
+    format!(
+        "{}
+-- In poll mode, the relay keeps the state of each row in these columns. The application does not write them.
+ALTER TABLE {}
+    {};
+
+-- These indexes find the rows that are unsent, scheduled or failed.
+{}",
+        for_table(DEBEZIUM, &outbox.table),
+        quote_table(&outbox.table),
+        clauses.join(",\n    "),
+        indexes.join(";\n")
+    )
+}
+
 /// Returns the statement that adds the triggers that record removed rows. The table works without them, so a role that
 /// may not create their function only gets a warning.
 pub(super) fn triggers_sql(table: &TableName) -> String {
@@ -97,7 +195,6 @@ mod tests {
     use walpost_core::router::{self, Router};
 
     use super::*;
-    use crate::objects::outboxes::REFERENCE_COLUMNS;
 
     #[test]
     fn reference_table_matches_its_migration() {
@@ -109,7 +206,7 @@ mod tests {
             lines.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(words(&polled_table_sql(&outbox, &Options::default())) + ";", words(POLLED));
-        assert!(POLLED.contains(AUTOVACUUM));
+        assert!(POLLED.contains(AUTOVACUUM) && POLLED.contains(STATUS_CHECK));
         assert!(REFERENCE_COLUMNS.iter().all(|column| POLLED.contains(&format!("\n    {column} "))));
     }
 }

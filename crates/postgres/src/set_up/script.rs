@@ -77,6 +77,8 @@ pub(super) fn of_difference(message: &str, sql: Option<&str>) -> String {
 }
 
 /// Returns the plan for [any database](super::Facts::of_any_database) as one migration, which tests in SQL what exists.
+///
+/// No step may contain a question mark, because Knex replaces each one with a parameter, even within a string.
 #[must_use]
 pub fn migration(plan: &Plan, is_polling: bool) -> String {
     let mut script = comment(MIGRATION_HEADER);

@@ -7,6 +7,9 @@ use crate::client::identifier::SlotName;
 use crate::objects::RelayTable;
 use crate::poll::Options;
 
+/// What a polling relay needs on its outbox.
+pub(super) const POLL: &str = "SELECT, UPDATE, DELETE";
+
 /// What setup is asked to prepare.
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
@@ -157,6 +160,28 @@ impl Wanted {
 
     pub(crate) fn is_polling(&self) -> bool {
         matches!(self.source, Source::Poll(_))
+    }
+
+    /// Returns the privileges that the relay needs on each outbox.
+    pub(super) fn privileges_on_outbox(&self) -> &'static str {
+        if self.is_polling() {
+            POLL
+        } else if self.requires(RelayTable::Coverage) {
+            "SELECT, DELETE"
+        } else {
+            "SELECT"
+        }
+    }
+
+    /// Returns whether the short migration can create what the relay's role cannot. Functions need the long form.
+    #[must_use]
+    pub fn fits_short_migration(&self) -> bool {
+        let is_plain = self.wal().is_none_or(|wal| {
+            let has_other_inputs = wal.records.as_ref().is_some_and(|records| records.outboxes.len() > 1);
+            !(wal.is_partitioned || wal.needs_all_tables || has_other_inputs) && wal.publications.len() == 1
+        });
+        let needs_functions = self.reads_json || self.enqueue.iter().any(|enqueue| enqueue.is_required);
+        self.outboxes().len() == 1 && is_plain && !needs_functions
     }
 
     /// Returns whether the relay cannot run without this table.

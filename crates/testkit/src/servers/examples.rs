@@ -37,12 +37,18 @@ pub enum Library {
     PgOutbox,
     /// Spring Modulith, without a consumer.
     Modulith,
-    /// `SQLAlchemy` with Alembic.
+    /// `SQLAlchemy` with Alembic, and kafka-python.
     SqlAlchemy,
     /// Django without an outbox library.
     DjangoOrm,
     /// Spring with JPA and Flyway.
     SpringJpa,
+    /// Knex, Prisma and `KafkaJS`.
+    Node,
+    /// goose, pgx and kafka-go.
+    Goose,
+    /// The service of `docs/first-service.md`.
+    FirstService,
 }
 
 /// One of the programs of an example.
@@ -162,7 +168,7 @@ const DJANGO: Recipe = Recipe {
 /// Like [`WATERMILL`].
 const SQLALCHEMY: Recipe = Recipe {
     directory: "tests/fixtures/frameworks/sqlalchemy",
-    sources: &["pyproject.toml", "shop.py", "migrations"],
+    sources: &["pyproject.toml", "shop.py", "consumer.py", "migrations"],
     install: &[],
     lint: &["\"$RUFF\" check --no-respect-gitignore ."],
     build: &["python3 -m venv .venv", DJANGO.install[1]],
@@ -173,6 +179,31 @@ const DJANGO_ORM: Recipe =
     Recipe { directory: "tests/fixtures/frameworks/django-orm", sources: &["pyproject.toml", "shop"], ..SQLALCHEMY };
 
 const SPRING_JPA: Recipe = Recipe { directory: "tests/fixtures/frameworks/spring-jpa", ..MODULITH };
+
+const FIRST_SERVICE: Recipe = Recipe {
+    directory: "tests/fixtures/frameworks/first-service",
+    sources: &["pyproject.toml", "orders.py", "shipping.py", "test_orders.py"],
+    ..SQLALCHEMY
+};
+
+const NODE: Recipe = Recipe {
+    directory: "tests/fixtures/frameworks/node",
+    sources: &["tsconfig.json", "eslint.config.js", "schema.prisma", "src"],
+    ..TYPESCRIPT
+};
+
+/// The tags leave out goose's drivers for other databases.
+const GOOSE: Recipe = Recipe {
+    directory: "tests/fixtures/frameworks/goose",
+    build: &[
+        GO.lint[1],
+        GO.build[0],
+        "CGO_ENABLED=0 GOBIN=$PWD/bin go install -gcflags='all=-N -l -dwarf=false' \
+         -tags no_clickhouse,no_libsql,no_mssql,no_mysql,no_sqlite3,no_vertica,no_ydb,no_azuresql \
+         github.com/pressly/goose/v3/cmd/goose@v3.30.2",
+    ],
+    ..WATERMILL
+};
 
 const PG_OUTBOX: Recipe = Recipe {
     directory: "tests/fixtures/libraries/pg-outbox",
@@ -266,6 +297,9 @@ impl Example {
             Library::SqlAlchemy => Self::of_recipe(Language::Python, &SQLALCHEMY),
             Library::DjangoOrm => Self::of_recipe(Language::Python, &DJANGO_ORM),
             Library::SpringJpa => Self::of_recipe(Language::Java, &SPRING_JPA),
+            Library::Node => Self::of_recipe(Language::TypeScript, &NODE),
+            Library::Goose => Self::of_recipe(Language::Go, &GOOSE),
+            Library::FirstService => Self::of_recipe(Language::Python, &FIRST_SERVICE),
         }
     }
 
@@ -309,6 +343,13 @@ impl Example {
             Program::Tests => self.recipe.tests,
         };
         self.prepare(dependent(words[0]), &words[1..])
+    }
+
+    /// Returns a line for a shell, which gives it the example's toolchain.
+    #[must_use]
+    pub fn export(&self) -> String {
+        let (name, value) = &self.variable;
+        format!("export {name}='{}'", value.display())
     }
 
     /// Returns the directory of the copy.

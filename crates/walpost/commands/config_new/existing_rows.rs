@@ -47,7 +47,8 @@ async fn doubt(sql: &Session, outbox: &Outbox<'_>, request: &Request<'_>) -> Res
     let Some(library) = outbox.library else {
         // This table of walpost has no state, and a backfill of it can only mean all rows.
         let is_own = facts.table.columns == setup::reference_table().columns;
-        let is_clear = is_own && !(request.is_polling && facts.has_rows);
+        let is_clear = (request.is_polling && poll::is_debezium_table(facts))
+            || (is_own && !(request.is_polling && facts.has_rows));
         return Ok((!is_clear).then(|| "walpost cannot know which rows are published.".to_owned()));
     };
     let Some(state) = &outbox.state else { return Ok(library.unknown_state.clone().filter(|_| facts.has_rows)) };

@@ -10,7 +10,7 @@ use super::facts::Facts;
 use super::library::Library;
 use super::mapping::{Mapping, Remarks};
 use super::state::{self, State};
-use super::{NewSink, backfill, guess, poll, topic};
+use super::{NewLayout, NewSink, backfill, guess, poll, topic};
 use crate::config::time_zone;
 use crate::operations::rows::tables::usual_time_column;
 use crate::operations::status_words::may_delay_or_cancel;
@@ -20,13 +20,21 @@ use crate::operations::status_words::may_delay_or_cancel;
 pub(super) struct Request<'a> {
     /// The URL without its passwords.
     pub(super) url: &'a str,
-    /// Is set if another database has the default slot.
-    pub(super) slot: Option<String>,
+    pub(super) slot: Slot,
     pub(super) has_password: bool,
     pub(super) with_backfill: bool,
     pub(super) is_polling: bool,
     /// Whether the destination has deduplication IDs.
     pub(super) deduplicates: bool,
+}
+
+/// The slot of a relay in WAL mode. Its name must be unique on the server.
+pub(super) enum Slot {
+    Default,
+    /// Another database has the default slot.
+    BesideOtherDatabase(String),
+    /// Another outbox of this database has the default publication, so this name is also that of a new publication.
+    BesideOtherRelay(String),
 }
 
 /// An outbox table, and what its columns are for.
@@ -86,6 +94,7 @@ impl<'a> Outbox<'a> {
         if self.mapping.layout.is_some() {
             used.extend(REFERENCE_COLUMNS);
         }
+        used.extend(poll::own_due_column(self.facts));
         if request.is_polling || request.with_backfill {
             used.extend(self.state.as_ref().map(|state| state.column.as_str()));
         }
@@ -114,24 +123,33 @@ pub(super) fn write(request: &Request<'_>, outbox: &Outbox<'_>, question: Option
 }
 
 /// Describes the table that `init --with-outbox` creates.
-pub(super) fn starter(request: &Request<'_>) -> Draft {
-    let columns = if request.is_polling {
-        "aggregate_type, aggregate_id, event_type"
-    } else {
-        "aggregatetype, aggregateid, type"
+pub(super) fn starter(request: &Request<'_>, chosen: Option<NewLayout>) -> Draft {
+    let default = if request.is_polling { NewLayout::Walpost } else { NewLayout::Debezium };
+    let layout = chosen.unwrap_or(default);
+    let (name, columns) = match layout {
+        NewLayout::Debezium => ("debezium", "aggregatetype, aggregateid, type"),
+        NewLayout::Walpost => ("walpost", "aggregate_type, aggregate_id, event_type"),
     };
     let mut draft = source(request);
     draft.section("[[outbox]]", "`walpost init --with-outbox` creates this table.");
     draft.key("table", "public.outbox");
+    if chosen.is_some() {
+        draft.key("layout", name);
+    }
     draft.key("topic", "outbox.event.{route}");
-    if !request.is_polling {
+    if layout == NewLayout::Debezium {
         draft.key("type_header", "eventType");
     }
     unique_id(&mut draft, request);
     draft.comment("To write an event, run:");
     draft.comment(&format!("INSERT INTO outbox ({columns}, payload) VALUES ('order', '42', 'OrderPlaced', '{{}}');"));
-    if request.is_polling {
-        poll::due_column(&mut draft, "due_at");
+    match layout {
+        NewLayout::Debezium if request.is_polling => {
+            draft.section("[poll.columns]", "Poll mode adds this column, which gives the order of the rows.");
+            draft.key("id", poll::OWN_ID);
+        }
+        NewLayout::Walpost if request.is_polling => poll::due_column(&mut draft, "due_at"),
+        _ => {}
     }
     dead_letter(&mut draft, request);
     draft
@@ -162,6 +180,10 @@ pub(super) fn sink(draft: &mut Draft, sink: &NewSink, is_new_outbox: bool) {
             draft.key("type", "kafka");
             draft.section("[sink.kafka]", "");
             draft.key("\"bootstrap.servers\"", brokers);
+            draft.comment(
+                "Set \"lz4\" to save bandwidth, once all consumers can read it. KafkaJS needs a plugin for that.",
+            );
+            draft.key("\"compression.type\"", "none");
         }
         NewSink::Stdout if is_new_outbox => draft.key("type", "stdout"),
         NewSink::Stdout => {
@@ -201,9 +223,23 @@ fn source(request: &Request<'_>) -> Draft {
         draft.comment("Passwords are left out; set PGPASSWORD, or password_file here.");
     }
     draft.key("url", request.url);
-    if let Some(slot) = request.slot.as_ref().filter(|_| !request.is_polling) {
-        draft.comment("Another database has the default slot. Two relays on one host also need their own http.listen.");
-        draft.key("slot", slot);
+    match &request.slot {
+        _ if request.is_polling => {}
+        Slot::Default => {}
+        Slot::BesideOtherDatabase(name) => {
+            draft.comment(
+                "Another database has the default slot. Two relays on one host also need their own http.listen.",
+            );
+            draft.key("slot", name);
+        }
+        Slot::BesideOtherRelay(name) => {
+            draft.check(
+                "another table has the default slot and publication, so this file is for a second relay. On the same \
+                 host, it needs its own http.listen. For one relay, add the [[outbox]] below to the other file instead.",
+            );
+            draft.key("slot", name);
+            draft.key("publication", name);
+        }
     }
     draft
 }
@@ -218,8 +254,8 @@ fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
     draft.key("table", &sql_name(&facts.name));
     if let Some(layout) = &mapping.layout {
         draft.key("layout", layout);
-    } else if request.is_polling {
-        draft.comment("With this layout, the router needs only the columns that this file names.");
+    } else {
+        draft.comment("With this layout, the router needs only the columns that this file names, in either mode.");
         draft.key("layout", "debezium");
     }
     for check in &remarks.checks {

@@ -7,6 +7,7 @@ use walpost_core::connect::postgres_text::{Kind, oid};
 use super::draft::listed;
 use super::facts::{Facts, normalized};
 use super::mapping::{Mapping, Remarks};
+use crate::operations::rows::tables::{is_timestamp, usual_time_column};
 
 // The usual names of each column, in order of preference, in lower case and without underscores.
 const IDS: &[&str] = &["eventid", "messageid", "id", "uuid", "guid", "outboxid", "eventuuid", "messageuuid"];
@@ -44,7 +45,19 @@ const PAYLOADS: &[&str] = &[
 const TOPICS: &[&str] =
     &["topic", "topicname", "kafkatopic", "destinationtopic", "destination", "queuename", "channel", "routingkey"];
 const ROUTES: &[&str] = &["aggregatetype", "aggregatename", "aggregate", "entitytype"];
-const TYPES: &[&str] = &["eventtype", "type", "eventname", "messagetype", "recordtype", "payloadtype"];
+const TYPES: &[&str] = &[
+    "eventtype",
+    "type",
+    "eventname",
+    "messagetype",
+    "recordtype",
+    "payloadtype",
+    "eventtypename",
+    "messagetypename",
+    "typename",
+];
+/// These may also be the time at which a relay sent the row, so they count only if every row has a value.
+const OTHER_TIMES: &[&str] = &["enqueuedat", "enqueuedon", "queuedat", "raisedat", "recordedat", "storedat"];
 const HEADERS: &[&str] = &["headers", "messageheaders", "eventheaders", "kafkaheaders", "headersjson", "metadata"];
 const TRACES: &[&str] = &["tracingspancontext", "tracecontext", "traceparent"];
 
@@ -59,6 +72,7 @@ pub(super) fn mapping(facts: &Facts, remarks: &mut Remarks) -> Mapping {
         trace: facts.find(TRACES, |column| is_text(facts, column)).map(str::to_owned),
         headers: headers(facts, remarks).map(str::to_owned),
         event_type: facts.find(TYPES, is_name).map(str::to_owned),
+        time: other_time(facts).map(str::to_owned),
         ..Mapping::default()
     };
     mapping.type_header = mapping.event_type.as_ref().map(|_| "eventType".to_owned());
@@ -88,6 +102,18 @@ pub(super) fn mapping(facts: &Facts, remarks: &mut Remarks) -> Mapping {
     };
     mapping.payload = payload(facts, &mapping, remarks).map(str::to_owned);
     mapping
+}
+
+/// Returns the column of the insert time, if it has none of the names that walpost finds by itself.
+fn other_time(facts: &Facts) -> Option<&str> {
+    if usual_time_column(&facts.table).is_some() {
+        return None;
+    }
+    let is_always_set = |column: &str| {
+        let has_default = facts.description(column).is_some_and(|column| column.default.is_some());
+        !facts.is_nullable(column) || has_default
+    };
+    facts.find(OTHER_TIMES, |column| is_timestamp(&facts.table, column) && is_always_set(column))
 }
 
 /// Returns the column that identifies an event. Consumers would drop events whose IDs repeat.

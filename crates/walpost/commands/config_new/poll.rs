@@ -1,6 +1,8 @@
 //! Writes the sections that tell poll mode where a table keeps its state.
 
 use walpost_core::connect::postgres_text::Kind;
+use walpost_postgres::internal::objects::REFERENCE_COLUMNS;
+use walpost_postgres::internal::setup::reference_table;
 
 use super::draft::{Draft, listed};
 use super::facts::Facts;
@@ -13,6 +15,27 @@ use crate::operations::rows::tables::is_timestamp;
 /// The relay's columns that a table may already have.
 pub(super) const OWN_COLUMNS: [&str; 4] = ["attempt_count", "next_attempt_at", "last_error", "claim_token"];
 
+/// The column that gives the order of the rows, if the table has none.
+pub(super) const OWN_ID: &str = "walpost_id";
+
+/// Returns whether the table has Debezium's columns, and beside them only those that poll mode has added.
+pub(super) fn is_debezium_table(facts: &Facts) -> bool {
+    let reference = reference_table().columns;
+    let Some(others) = facts.table.columns.strip_prefix(reference.as_slice()) else { return false };
+    let is_own = |name: &str| [OWN_ID, "status", "sent_at"].contains(&name) || OWN_COLUMNS.contains(&name);
+    facts.serial.as_deref() == Some(OWN_ID) && others.iter().all(|column| is_own(&column.name))
+}
+
+/// Returns the column for due times that walpost has added to a table that it has polled.
+pub(super) fn own_due_column(facts: &Facts) -> Option<&'static str> {
+    let was_polled = ["attempt_count", "next_attempt_at", "last_error"].iter().all(|name| is_usable(facts, name));
+    let is_due_column = |name: &&str| facts.kind(name) == Some(Kind::Timestamptz) && facts.is_nullable(name);
+    // On another table, `due_at` may be the application's, which the relay must not overwrite.
+    let has_own_columns = REFERENCE_COLUMNS.iter().all(|name| facts.kind(name).is_some());
+    let names: &[&str] = if has_own_columns { &["walpost_due_at", "due_at"] } else { &["walpost_due_at"] };
+    names.iter().copied().find(is_due_column).filter(|_| was_polled)
+}
+
 /// Starts the section `[poll]`.
 pub(super) fn due_column(draft: &mut Draft, name: &str) {
     draft
@@ -24,10 +47,19 @@ pub(super) fn due_column(draft: &mut Draft, name: &str) {
 /// confirm that column.
 pub(super) fn write(draft: &mut Draft, outbox: &Outbox<'_>, question: Option<&str>) {
     let facts = outbox.facts;
-    if outbox.mapping.layout.is_some() && question.is_none() {
+    if is_debezium_table(facts) {
+        draft.section("[poll.columns]", "");
+        return draft.key("id", OWN_ID);
+    }
+    let is_own_table = outbox.mapping.layout.is_some() && question.is_none();
+    match own_due_column(facts) {
+        Some(name) => due_column(draft, name),
+        None if is_own_table => {}
+        None => due_column(draft, &free_name(facts, "due_at")),
+    }
+    if is_own_table {
         return;
     }
-    due_column(draft, &free_name(facts, "due_at"));
     if outbox.library.is_some_and(|library| library.deletes) {
         draft.comment("The library deletes its published rows too.");
         draft.key("after_publish", "delete");
@@ -113,7 +145,7 @@ fn id(draft: &mut Draft, outbox: &Outbox<'_>) {
         text += " No timestamp column orders the existing rows, so let the previous relay publish them first.";
     }
     draft.check(&text);
-    draft.key("id", "walpost_id");
+    draft.key("id", OWN_ID);
 }
 
 /// The values of `[poll.statuses]`.

@@ -6,7 +6,7 @@ use walpost_core::table::description::TypeKind;
 
 use super::draft::listed;
 use super::facts::Facts;
-use crate::operations::status_words::{means_sent, means_skipped};
+use crate::operations::status_words::{means_pending, means_sent, means_skipped};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -55,10 +55,31 @@ impl Statuses {
                 statuses.all.push(Status { value: value.clone(), meaning, is_used: used.contains(value) });
             }
         }
-        if let Some(first) = statuses.all.iter_mut().find(|status| status.meaning == Meaning::Unknown) {
-            first.meaning = Meaning::Pending;
-        }
+        let sampled: Vec<&str> = facts.values(column).iter().map(|value| value.trim_end_matches(' ')).collect();
+        statuses.propose_unknown(default.as_deref(), &sampled);
         statuses
+    }
+
+    /// Proposes which of the values without a known meaning are pending and published. `sampled` has the values of the
+    /// newest rows, the newest first.
+    fn propose_unknown(&mut self, default: Option<&str>, sampled: &[&str]) {
+        let unknown: Vec<String> = self.with(&[Meaning::Unknown]).into_iter().map(str::to_owned).collect();
+        let find = |value: Option<&str>| unknown.iter().find(|other| Some(other.as_str()) == value);
+        let by_name = unknown.iter().find(|value| means_pending(value));
+        let Some(pending) = find(default).or(by_name).or(find(sampled.first().copied())).or(unknown.first()) else {
+            return;
+        };
+        self.define(pending, Meaning::Pending);
+        // A working relay leaves nearly all older rows published.
+        let has_sent = !self.with(&[Meaning::Sent]).is_empty();
+        let is_usual = |value: &str| 4 * sampled.iter().filter(|other| **other == value).count() > 3 * sampled.len();
+        if let Some(oldest) = find(sampled.last().copied())
+            && oldest != pending
+            && is_usual(oldest)
+            && !has_sent
+        {
+            self.define(oldest, Meaning::Sent);
+        }
     }
 
     pub(super) fn define(&mut self, value: &str, meaning: Meaning) {

@@ -8,7 +8,7 @@ use walpost_core::internal::{Finding, Severity};
 use walpost_postgres::admin::inspect::unique_indexes::was_polled;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::objects::{Object, RelayTable};
-use walpost_postgres::internal::setup::{Caller, Plan, script};
+use walpost_postgres::internal::setup::{Caller, Plan, exposed_to_web, script};
 
 use crate::checks::{self, Context, Server, User};
 use crate::operations::error::SetupError;
@@ -29,7 +29,7 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: boo
     refuse_errors(&plan.findings)?;
     if let Some(shape) = &table {
         refuse_errors(statuses::refusal(&sql, polled, shape).await?.as_slice())?;
-        refuse_marker_indexes(polled, &sql, &plan).await?;
+        refuse_unsafe_table(polled, &sql, &plan).await?;
     }
     if is_dry_run {
         say!("{}", script::dry_run(&plan).trim_end());
@@ -56,9 +56,11 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: boo
     Ok(())
 }
 
-/// Fails for an index that would reject the application's inserts, unless a relay has already polled the table.
-async fn refuse_marker_indexes(polled: Polled<'_>, sql: &sql::Session, plan: &Plan) -> Result<(), SetupError> {
-    let findings = marker_indexes::findings(sql, polled.settings, Severity::Error, |_| true).await?;
+/// Fails for an index that would reject the application's inserts, and for a table that a web API shows. If a relay has
+/// already polled the table, the checks report those instead.
+async fn refuse_unsafe_table(polled: Polled<'_>, sql: &sql::Session, plan: &Plan) -> Result<(), SetupError> {
+    let mut findings = marker_indexes::findings(sql, polled.settings, Severity::Error, |_| true).await?;
+    findings.extend(exposed_to_web(sql, std::slice::from_ref(&polled.outbox.table), Severity::Error).await?);
     if findings.is_empty() {
         return Ok(());
     }

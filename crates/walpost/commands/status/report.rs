@@ -92,6 +92,7 @@ fn endpoint(settings: &Settings, relay: &Readiness) -> String {
         Readiness::NotQueried => format!("not queried, because http.listen is off or uses port 0{UNKNOWN}"),
         Readiness::Unreachable { address, reason } => format!("cannot reach {address} ({reason}){UNKNOWN}"),
         Readiness::Unauthorized { address } => format!("{address} requires a different http.token"),
+        Readiness::WithoutToken { address } => format!("{address} requires http.token, which you cannot read{UNKNOWN}"),
         Readiness::Unresponsive { address } => format!("{address} accepts connections but does not respond"),
         Readiness::Other { address } => {
             format!("{address} belongs to another relay or program; give this relay its own http.listen")

@@ -31,7 +31,7 @@ use crate::config::finding::Findings;
 use crate::config::raw;
 use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Property, Text};
-use crate::config::{Purpose, log_filter, spelling};
+use crate::config::{Omitted, Purpose, log_filter, spelling};
 use crate::destinations::SinkType;
 use walpost_core::internal::topic_name;
 
@@ -42,10 +42,11 @@ const MAX_MILLIS: u64 = 366 * 24 * 3600 * 1000;
 pub(in crate::config) fn from_file(
     file: &raw::File,
     purpose: Purpose,
+    omitted: &Omitted,
     env: &dyn Environment,
     findings: &mut Findings,
 ) -> Option<Settings> {
-    let mut conversion = Conversion { purpose, env, findings };
+    let mut conversion = Conversion { purpose, omitted, env, findings };
     let slot = conversion.slot(&file.source.slot);
     let name = conversion.name(&file.relay.name, &file.source.slot.value.value);
     let source = conversion.source(&file.source, slot, name.as_deref());
@@ -80,6 +81,7 @@ pub(in crate::config) fn from_file(
         checkpoint: checkpoint?,
         sink: sink?,
         destination: destination?,
+        omitted: omitted.clone(),
         confirms_change: false,
         dead_letter: dead_letter?,
         retention: retention?,
@@ -99,6 +101,7 @@ pub(in crate::config) fn from_file(
 /// The context shared by all checks. A check that records an error returns `None`.
 struct Conversion<'a> {
     purpose: Purpose,
+    omitted: &'a Omitted,
     env: &'a dyn Environment,
     findings: &'a mut Findings,
 }

@@ -18,6 +18,7 @@ use crate::config::interpolate;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Destination {
     pub(crate) kind: &'static Kind,
+    /// It is empty if a command has left out a secret that the address needs.
     pub(super) address: String,
     pub(super) values: Values,
     /// The unexpanded text of the values that come from files.
@@ -73,8 +74,16 @@ impl Settings {
         self.destination().map_or(self.sink.word(), |destination| destination.kind.name)
     }
 
+    /// Returns whether the address of the sink is known. It may be in a secret that this command cannot read.
+    pub(crate) fn knows_sink_address(&self) -> bool {
+        !self.omitted.has_brokers() && self.destination().is_none_or(|destination| !destination.address.is_empty())
+    }
+
     /// Describes the sink for messages, such as `kafka 127.0.0.1:9092`.
     pub(crate) fn sink_place(&self) -> String {
+        if !self.knows_sink_address() {
+            return self.sink_type().to_owned();
+        }
         match self.destination() {
             Some(Destination { kind, address, .. }) => format!("{} {address}", kind.name),
             None => self.sink.place(),

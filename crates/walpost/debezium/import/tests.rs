@@ -106,6 +106,86 @@ fn import_json_for(options: &str, purpose: Purpose) -> Imported {
 }
 
 #[test]
+fn the_connectors_compression_is_kept() {
+    for (options, codec) in [("", "none"), (r#","producer.override.compression.type":"zstd""#, "zstd")] {
+        let toml = import_json(options).toml;
+        assert_eq!(toml.matches("\"compression.type\" = ").count(), 1, "{toml}");
+        assert!(toml.contains(&format!("\"compression.type\" = \"{codec}\"")), "{toml}");
+    }
+}
+
+#[test]
+fn an_inserted_header_is_converted_unless_connect_could_change_it() {
+    let header = |more: &str| {
+        import_json(&format!(
+            r#"{PREFIX},"transforms":"outbox,origin","transforms.origin.header":"origin",
+               "transforms.origin.type":"org.apache.kafka.connect.transforms.InsertHeader"{more}"#
+        ))
+    };
+    let converted =
+        header(r#","transforms.origin.value.literal":"shop","transforms.outbox.table.field.event.type":"kind""#);
+    assert!(converted.toml.contains(r#"constant_headers = { "origin" = "shop" }"#), "{}", converted.toml);
+    assert!(converted.undecided.is_empty() && !converted.toml.contains("\"table.field.event.type\" ="));
+    assert_eq!(errors(&converted.toml), []);
+    for more in [
+        r#","transforms.origin.value.literal":"1.50""#,
+        r#","transforms.origin.value.literal":"shop","transforms.origin.predicate":"p""#,
+        r#","transforms.origin.value.literal":"shop","header.converter":"org.apache.kafka.connect.json.JsonConverter""#,
+    ] {
+        let imported = header(more);
+        assert!(!errors(&imported.toml).is_empty() && imported.toml.contains("\"origin\""), "{}", imported.toml);
+    }
+}
+
+#[test]
+fn a_snapshots_statement_becomes_the_backfills_condition_or_a_decision() {
+    let with = |statement: &str| {
+        let options = format!(
+            r#"{PREFIX},"snapshot.select.statement.overrides":"public.outbox",
+               "snapshot.select.statement.overrides.public.outbox":"{statement}""#
+        );
+        import_json_for(&options, Purpose::FirstStart)
+    };
+    let converted = with("SELECT * FROM public.outbox WHERE sent_at IS NULL ORDER BY id").toml;
+    assert!(converted.contains("\"where\" = \"sent_at IS NULL\"\n\"order_by\" = \"id\""), "{converted}");
+    assert_eq!(errors(&converted), []);
+    assert_eq!(errors(&with("SELECT * FROM public.outbox LIMIT 0").toml).len(), 1);
+}
+
+#[test]
+fn options_that_walpost_cannot_follow_are_decisions() {
+    for (options, subject) in [
+        (r#","driver.wrapperPlugins":"iam","driver.iamHost":"a.b.eu-west-1.rds.amazonaws.com""#, "driver.iamHost"),
+        (r#","connector.class":"PostgresCdcSourceV2","kafka.api.secret":"hunter2""#, "connector.class"),
+        (r#","connector.class":"PostgresCdcSourceV2","output.data.format":"AVRO""#, "output.data.format"),
+    ] {
+        let toml = import_json(&format!("{PREFIX}{options}")).toml;
+        assert!(toml.contains(&format!("# DECIDE {subject} = ")) && !toml.contains("hunter2"), "{toml}");
+        assert!(errors(&toml).iter().any(|error| error.key.contains(subject)), "{toml}");
+    }
+}
+
+#[test]
+fn a_scripts_variables_keep_their_defaults() {
+    let script = r#"#!/bin/sh
+SLOT=${SLOT:-orders}
+: "${DB_HOST:=db}"
+DB_PASSWORD=hunter2
+DB_NAME=a
+DB_NAME=b
+curl -d @- connect:8083/connectors <<EOF
+{"connector.class": "PostgresConnector", "plugin.name": "pgoutput", "slot.name": "$SLOT", "database.user": "u",
+ "database.hostname": "${DB_HOST}", "database.dbname": "$DB_NAME", "database.password": "${DB_PASSWORD}",
+ "table.include.list": "public.outbox", "transforms": "o", "transforms.o.type": "io.debezium.transforms.outbox.EventRouter"}
+EOF"#;
+    let mut everything = InputFiles::default();
+    everything.read("register.sh", script).unwrap();
+    let toml = convert(&everything.connectors[0], &everything, None, Purpose::Handover).unwrap().toml;
+    assert!(toml.contains("u@${DB_HOST:-db}/${DB_NAME}\"") && toml.contains("slot = \"${SLOT:-orders}\""), "{toml}");
+    assert!(!toml.contains("hunter2"), "{toml}");
+}
+
+#[test]
 fn tracing_options_set_the_trace_column() {
     for (options, column) in [
         (r#", "transforms.outbox.tracing.span.context.field": "context""#, Some("context")),

@@ -28,6 +28,8 @@ pub(super) struct Sample<'a> {
     pub(super) outbox: &'a Outbox,
     pub(super) shape: &'a Table,
     pub(super) columns: Vec<&'a str>,
+    /// How many of the first columns the router reads.
+    pub(super) routed: usize,
     /// Which rows these are, for messages.
     pub(super) description: String,
     pub(super) rows: Vec<SampledRow>,
@@ -37,7 +39,7 @@ impl Sample<'_> {
     /// Returns each row's record. Waits for registered schemas until `deadline`.
     pub(super) async fn route(&self, router: &Router, deadline: Instant) -> Vec<Result<Record, RouteError>> {
         let description = &self.shape.description;
-        let columns = self.columns.iter().filter_map(|name| description.column(name));
+        let columns = self.columns.iter().take(self.routed).filter_map(|name| description.column(name));
         let relation = Relation {
             id: 0,
             namespace: &self.outbox.table.schema,
@@ -51,7 +53,10 @@ impl Sample<'_> {
         let frame = Bytes::new();
         let mut results = Vec::new();
         for row in &self.rows {
-            let cells = row.iter().map(|text| text.as_ref().map_or(Cell::Null, |text| Cell::Text(text.as_bytes())));
+            let cells = row
+                .iter()
+                .take(self.routed)
+                .map(|text| text.as_ref().map_or(Cell::Null, |text| Cell::Text(text.as_bytes())));
             let cells: Vec<Cell<'_>> = cells.collect();
             let event = Event { identity, commit_time, cells: &cells, frame: &frame };
             results.push(loop {
@@ -69,6 +74,12 @@ impl Sample<'_> {
     /// Returns the number of rows that have a value.
     pub(super) fn count_values(&self, source: Source<'_>) -> usize {
         self.values(source.column().unwrap_or_default()).filter_map(|text| source.value(text.as_bytes())).count()
+    }
+
+    /// Returns the value of a column in one of the rows.
+    pub(super) fn cell<'r>(&self, row: &'r SampledRow, column: &str) -> Option<&'r str> {
+        let index = self.columns.iter().position(|name| *name == column)?;
+        row.get(index)?.as_deref()
     }
 
     /// Returns the values of a column, without NULLs.

@@ -36,8 +36,10 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// Whether the publication contains the table, by name, by schema or through FOR ALL TABLES.
-    pub(crate) fn has(&self, table: &TableName) -> bool {
+    /// Unstable. Whether the publication contains the table, by name, by schema or through FOR ALL TABLES.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has(&self, table: &TableName) -> bool {
         // From PostgreSQL 19, a publication for all tables can have members: those of its EXCEPT clause.
         self.all_tables != self.members.contains(table) || self.tables.iter().any(|published| published.name == *table)
     }

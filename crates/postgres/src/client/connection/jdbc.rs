@@ -1,8 +1,8 @@
 //! Translates a pgjdbc URL into libpq's parameters.
 
-use super::SettingsError;
 use super::parameters::{Parameter, Values, known_keyword};
 use super::url::{RAW_PASSWORD, decode, split_url};
+use super::{SettingsError, drivers};
 
 /// pgjdbc's names for libpq's parameters.
 const RENAMED: &[(&str, &str)] = &[
@@ -67,7 +67,7 @@ pub(super) fn split(rest: &str) -> Result<Values, SettingsError> {
             ("sslfactory", "org.postgresql.ssl.LibPQFactory" | "org.postgresql.ssl.DefaultJavaSSLFactory")
             | ("targetServerType", "master" | "preferPrimary" | "preferSecondary" | "preferSlave")
             | ("gssEncMode", "allow") => {}
-            _ if DRIVER_ONLY.contains(&name) => {}
+            _ if DRIVER_ONLY.contains(&name) || drivers::is_ignored(name) => {}
             _ => {
                 let renamed = RENAMED.iter().find(|(java, _)| *java == name).map(|(_, keyword)| *keyword);
                 let keyword = renamed.map_or_else(|| known_keyword(name), Ok)?;

@@ -2,8 +2,8 @@
 //!
 //! Errors never quote a value, or an unknown word after a password, because it may be a part of the password.
 
-use super::SettingsError;
 use super::parameters::{Parameter, Values, known_keyword};
+use super::{SettingsError, drivers};
 
 const QUOTE_VALUES: &str = "expected keyword=value; put a value with spaces in single quotes";
 
@@ -17,17 +17,23 @@ pub(super) fn split(text: &str) -> Result<Values, SettingsError> {
             return Err(if values.is_empty() { SettingsError::NotPostgres } else { syntax(QUOTE_VALUES) });
         };
         let follows_secret = values.contains_key("password") || values.contains_key("sslpassword");
-        let keyword = known_keyword(name).map_err(|error| match error {
-            SettingsError::UnknownParameter { nearest: None, .. } if follows_secret => {
-                syntax("an unknown keyword follows the password; put a value with spaces in single quotes")
+        let keyword = match known_keyword(name) {
+            Ok(keyword) => Some(keyword),
+            Err(_) if drivers::is_ignored(name) => None,
+            Err(SettingsError::UnknownParameter { nearest: None, .. }) if follows_secret => {
+                return Err(syntax(
+                    "an unknown keyword follows the password; put a value with spaces in single quotes",
+                ));
             }
-            error => error,
-        })?;
+            Err(error) => return Err(error),
+        };
         let (value, after) = read_value(after.trim_start())?;
-        if !keyword.ends_with("password") && value.split_once(';').is_some_and(|(_, tail)| tail.contains('=')) {
+        if !name.ends_with("password") && value.split_once(';').is_some_and(|(_, tail)| tail.contains('=')) {
             return Err(syntax("separate the parameters with spaces, not with semicolons"));
         }
-        values.insert(keyword, Parameter { name: name.to_owned(), value });
+        if let Some(keyword) = keyword {
+            values.insert(keyword, Parameter { name: name.to_owned(), value });
+        }
         rest = after.trim_start();
         if rest.is_empty() {
             return Ok(values);

@@ -4,23 +4,11 @@
 
 use percent_encoding::percent_decode_str;
 
-use super::SettingsError;
 use super::parameters::{Parameter, Values, known_keyword};
+use super::{SettingsError, drivers};
 
 pub(super) const RAW_PASSWORD: &str = "the URL contains an unencoded character; write a /, ? or @ in the user, \
-     password or database as %2F, %3F or %40";
-
-/// Parameters that configure only Prisma or Doctrine. They let an application's `DATABASE_URL` work unchanged.
-const OF_ORMS: [&str; 8] = [
-    "schema",
-    "connection_limit",
-    "pool_timeout",
-    "socket_timeout",
-    "pgbouncer",
-    "statement_cache_size",
-    "serverVersion",
-    "charset",
-];
+     password or database as %2F, %3F or %40, or pass the password unchanged in source.password_file or PGPASSWORD";
 
 /// Splits the part of a URL that follows `://`.
 pub(super) fn split_url(rest: &str) -> Result<Values, SettingsError> {
@@ -52,15 +40,15 @@ pub(super) fn split_url(rest: &str) -> Result<Values, SettingsError> {
         if name.contains('@') {
             return Err(SettingsError::Host { reason: RAW_PASSWORD });
         }
-        if OF_ORMS.contains(&name.as_str()) {
+        if drivers::is_ignored(&name) {
             return Ok(());
         }
-        // libpq accepts this one JDBC parameter in a URL.
-        let (keyword, value) = if (name.as_str(), value) == ("ssl", "true") {
-            ("sslmode", "require")
-        } else {
-            (known_keyword(&name)?, value)
-        };
+        let (keyword, value) =
+            if name == "ssl" { ("sslmode", drivers::ssl_mode(value)) } else { (known_keyword(&name)?, value) };
+        // Beside `sslmode`, it must not weaken the connection.
+        if name == "ssl" && value != "require" && values.contains_key(keyword) {
+            return Ok(());
+        }
         let value = decode(value, keyword)?;
         values.insert(keyword, Parameter { name, value });
         Ok(())

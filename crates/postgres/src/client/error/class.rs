@@ -102,7 +102,7 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         "55006" if phase == Phase::Query => Class::Transient,
         "55006" => Class::SlotBusy,
         "55000" if error.message.contains("wal_level") => Class::NeedsOperator(
-            "set wal_level = logical and restart PostgreSQL, or use poll mode: walpost config new --poll --url URL",
+            "set wal_level = logical and restart PostgreSQL, or use poll mode: walpost config new --poll --layout debezium --url URL",
         ),
         // The database has ALLOW_CONNECTIONS false, usually for maintenance.
         "55000" if phase == Phase::Connecting || error.message.contains("accepting connections") => Class::Transient,

@@ -17,8 +17,10 @@ SELECT substring(prosrc FROM counter_pattern) INTO counter_name FROM unnest(earl
 WHERE prosrc ~ counter_pattern AND (oid = jsonb_model OR to_regclass(substring(prosrc FROM table_pattern)) = outbox)
 ORDER BY oid IS DISTINCT FROM jsonb_model, oid;
 IF counter_name <> 'walpost.enqueue' THEN
-    EXECUTE regexp_replace(pg_get_functiondef(to_regprocedure(new_jsonb)), counter_pattern, counter_name);
-    EXECUTE regexp_replace(pg_get_functiondef(to_regprocedure(new_json)), counter_pattern, counter_name);
+    EXECUTE regexp_replace(pg_get_functiondef(to_regprocedure(new_jsonb)), counter_pattern,
+        'AS counter VALUES (''' || counter_name);
+    EXECUTE regexp_replace(pg_get_functiondef(to_regprocedure(new_json)), counter_pattern,
+        'AS counter VALUES (''' || counter_name);
 ELSIF counter_name IS NULL AND has_table_privilege('walpost.sequence', 'SELECT') THEN
     SELECT function_name INTO abandoned FROM (SELECT DISTINCT function_name FROM walpost.sequence) AS counters
     WHERE NOT EXISTS (SELECT FROM walpost.sequence WHERE function_name = 'walpost.enqueue')

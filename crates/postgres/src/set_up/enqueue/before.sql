@@ -16,8 +16,8 @@ DECLARE
     jsonb_model regprocedure := coalesce(to_regprocedure(new_jsonb), old_jsonb);
     json_model regprocedure := coalesce(to_regprocedure(new_json), old_json, jsonb_model);
     -- These find a function's table, and the name under which it stores its numbers.
-    table_pattern text := 'INSERT INTO (".*?") [(]';
-    counter_pattern text := '(?<=AS counter VALUES [(]'')[^'']+';
+    table_pattern text := 'INSERT INTO (("[^"]*")+[.]("[^"]*")+) [(]';
+    counter_pattern text := 'AS counter VALUES [(]''([^'']+)';
     counter_name text;
     abandoned text;
     form record;

@@ -40,7 +40,7 @@ BEGIN
     ELSIF numbered AND not_before IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: a numbered event cannot have not_before',
             DETAIL = 'Later events of its aggregate would overtake it.';
-    ELSIF numbered AND headers ? 'sequence' THEN
+    ELSIF numbered AND jsonb_exists(headers, 'sequence') THEN
         RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: headers of a numbered event has a sequence',
             HINT = 'Remove it with headers - ''sequence''.';
     ELSIF bytes > max_bytes THEN

@@ -138,7 +138,7 @@ fn header_checks(options: &Options, argument: &str, column: &str) -> String {
         checks += &format!(
             "    IF headers->>{header} = {value}::text THEN
         headers := headers - {header};
-    ELSIF headers ? {header} AND {value} IS NOT NULL THEN
+    ELSIF jsonb_exists(headers, {header}) AND {value} IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: headers contradicts the argument {argument}';
     END IF;\n"
         );

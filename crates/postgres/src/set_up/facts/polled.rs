@@ -41,6 +41,8 @@ pub(crate) struct PolledFacts {
     pub(crate) may_poll: bool,
     pub(crate) has_row_security: bool,
     pub(crate) has_default_autovacuum: bool,
+    /// Whether the ID column has a sequence of its own.
+    pub(crate) has_id_sequence: bool,
     /// The sequence of the ID column, if each session takes several of its values at once.
     pub(crate) cached_sequence: Option<String>,
 }
@@ -116,6 +118,11 @@ impl PolledFacts {
                         AND (NOT $1 OR has_table_privilege(oid, 'DELETE')) AS may_poll,
                     row_security_active(oid) AS has_row_security,
                     relkind = 'r' AND coalesce(reloptions::text, '') !~ 'autovacuum_vacuum_' AS has_default_autovacuum,
+                    EXISTS (SELECT FROM pg_depend
+                            JOIN pg_sequence ON seqrelid = objid
+                            JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
+                            WHERE refclassid = 'pg_class'::regclass AND refobjid = outbox.oid AND attname::text = $2
+                                AND (attidentity <> '' OR atthasdef)) AS has_id_sequence,
                     (SELECT seqrelid::regclass::text
                      FROM pg_depend
                      JOIN pg_sequence ON seqrelid = objid
@@ -130,6 +137,7 @@ impl PolledFacts {
         self.may_poll = field(&row, "may_poll")?;
         self.has_row_security = field(&row, "has_row_security")?;
         self.has_default_autovacuum = field(&row, "has_default_autovacuum")?;
+        self.has_id_sequence = field(&row, "has_id_sequence")?;
         self.cached_sequence = field(&row, "cached_sequence")?;
         Ok(())
     }

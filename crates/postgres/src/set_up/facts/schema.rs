@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio_postgres::Row;
 
+use super::owners::name_arrays;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 use crate::objects::functions::enqueue_name;
@@ -46,6 +47,15 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
 WHERE n.nspname = 'walpost' AND c.relname = ANY ($1::text[]::name[]) AND acl.privilege_type = 'INSERT'
   AND acl.grantee <> 0 AND pg_get_userbyid(acl.grantee) <> current_user
 ORDER BY 1";
+
+/// The owner of the schema, if it owns each outbox but cannot use the objects of the session's role.
+const SCHEMA_LENDER: &str = "
+SELECT pg_get_userbyid(nspowner)::text FROM pg_namespace AS own
+WHERE nspname = 'walpost' AND NOT pg_has_role(nspowner, current_user, 'USAGE') AND NOT pg_has_role(nspowner, 'USAGE')
+    AND (SELECT bool_and(pg_has_role(own.nspowner, relowner, 'USAGE') IS TRUE)
+         FROM unnest($1::text[], $2::text[]) AS wanted (schema, name)
+         LEFT JOIN pg_namespace ON pg_namespace.nspname = wanted.schema::name
+         LEFT JOIN pg_class ON relnamespace = pg_namespace.oid AND relname = wanted.name::name)";
 
 const REPLICATES: &str = "SELECT rolreplication OR rolsuper FROM pg_roles WHERE rolname::text = $1::text";
 
@@ -156,17 +166,22 @@ pub(crate) struct Relays {
     pub(crate) owns_sequences: bool,
     /// `None` if the role of `--grant-to` does not exist.
     pub(crate) grantee_replicates: Option<bool>,
+    /// The application's owner, if it has created the schema for this role, as the short migration does. It needs
+    /// privileges on the relay's tables for `pg_dump`, and for the migration of a further outbox.
+    pub(crate) schema_lender: Option<String>,
 }
 
 impl Relays {
-    pub(super) async fn read(session: &Session, grantee: Option<&str>) -> Result<Self, Error> {
+    pub(super) async fn read(session: &Session, wanted: &Wanted) -> Result<Self, Error> {
         let essential = RelayTable::ALL.into_iter().filter(|table| !table.declaration().is_support);
         let essential: Vec<&str> = essential.map(RelayTable::name).collect();
         let mut relays = Self { writers: session.query_values(WRITERS, &[&essential]).await?, ..Self::default() };
         if !relays.writers.is_empty() {
             relays.owns_sequences = sequences::are_owned(session).await?;
         }
-        if let Some(grantee) = grantee {
+        let (schemas, names) = name_arrays(wanted.outboxes());
+        relays.schema_lender = session.query_values(SCHEMA_LENDER, &[&schemas, &names]).await?.pop();
+        if let Some(grantee) = &wanted.grant_to {
             relays.grantee_replicates = session.query_values(REPLICATES, &[&grantee]).await?.pop();
         }
         Ok(relays)

@@ -8,6 +8,7 @@ use crate::client::identifier::quote_literal;
 use crate::objects::functions::enqueue_name;
 use crate::objects::{Functions, Object, without_schema};
 use crate::set_up::enqueue::{self, Columns};
+use crate::set_up::polled_table::NewTable;
 use crate::set_up::{Action, Source, Step, WantedEnqueue};
 
 impl Planner<'_> {
@@ -63,7 +64,9 @@ impl Planner<'_> {
     pub(super) fn enqueue_functions(&mut self) {
         for wanted in &self.wanted.enqueue {
             let is_new_table = self.plan.creates(&Object::Outbox(wanted.outbox.table.clone()));
-            if !(wanted.is_required || (is_new_table && self.with_optional)) {
+            // Debezium's table is the same in both modes, so it gets the function only on request.
+            let is_customary = is_new_table && self.new_polled_table() == Some(NewTable::Walpost);
+            if !(wanted.is_required || (is_customary && self.with_optional)) {
                 continue;
             }
             match self.enqueue_sql(wanted) {
@@ -74,15 +77,26 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns the table that poll mode creates if its outbox is missing.
+    fn new_polled_table(&self) -> Option<NewTable> {
+        match &self.wanted.source {
+            Source::Poll(source) if self.wanted.with_outbox => NewTable::of(source).ok(),
+            _ => None,
+        }
+    }
+
     fn enqueue_sql(&self, wanted: &WantedEnqueue) -> Result<String, Finding> {
         let table = &wanted.outbox.table;
         if let Some(conflict) = self.facts.enqueue_conflicts.get(table) {
             return Err(conflict.clone());
         }
         if self.facts.is_assumed {
-            return enqueue::assuming(wanted, self.wanted.with_outbox && self.wanted.is_polling());
+            return enqueue::assuming(wanted, self.new_polled_table());
         }
-        let columns = Columns::after_setup(wanted, self.facts.table(table), self.wanted.is_polling());
+        let columns = match self.facts.table(table) {
+            Some(existing) => Columns::of_existing(wanted, existing, self.wanted.is_polling()),
+            None => Columns::of_new(wanted, self.new_polled_table()),
+        };
         enqueue::sql(&wanted.outbox, &columns, &wanted.schedule)
     }
 

@@ -1,4 +1,4 @@
-//! Plans poll mode's default table, or completes an existing one.
+//! Plans a new table for poll mode, or completes an existing one.
 
 mod checks;
 mod columns;
@@ -10,16 +10,15 @@ use walpost_core::internal::codes::Code;
 use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_core::router::outbox::Outbox;
 
-use super::privileges::POLL;
 use super::{Plan, Planner, subject_of};
 use crate::admin::inspect::Table;
 use crate::client::identifier::{quote_identifier, quote_table};
-use crate::objects::outboxes::REFERENCE_COLUMNS;
 use crate::objects::{Functions, Object};
 use crate::poll::Options;
 use crate::set_up::facts::polled::PolledFacts;
-use crate::set_up::polled_table::{AUTOVACUUM, polled_table_sql, triggers_sql};
+use crate::set_up::polled_table::{AUTOVACUUM, NewTable, triggers_sql};
 use crate::set_up::step::{Execution, Lock};
+use crate::set_up::wanted::POLL;
 use crate::set_up::{Action, PollSource, Step};
 
 /// The plan for an existing table.
@@ -29,6 +28,8 @@ struct TablePlanner<'a> {
     options: &'a Options,
     shape: &'a Table,
     facts: &'a PolledFacts,
+    /// `server_version_num`.
+    version: i32,
     plan: &'a mut Plan,
 }
 
@@ -37,22 +38,23 @@ impl Planner<'_> {
         let Some(inspected) = self.facts.outboxes.first() else { return };
         if let (Some(shape), Some(facts)) = (&inspected.found, &self.facts.polled) {
             let options = &source.options.for_table(shape);
-            let planner = TablePlanner { outbox: &source.outbox, options, shape, facts, plan: &mut self.plan };
+            let version = self.facts.version;
+            let planner = TablePlanner { outbox: &source.outbox, options, shape, facts, version, plan: &mut self.plan };
             planner.complete(&self.facts.role.name);
         } else if self.may_create_outbox(inspected) {
-            self.default_table(source);
+            self.new_table(source);
         }
     }
 
-    fn default_table(&mut self, source: &PollSource) {
+    fn new_table(&mut self, source: &PollSource) {
         let table = &source.outbox.table;
-        if let Some(error) = mismatch(source) {
-            return self.report(error);
-        }
+        let mut sql = match NewTable::of(source) {
+            Ok(new_table) => new_table.sql(source),
+            Err(error) => return self.report(*error),
+        };
         let recipient = self.ownership.recipient_of_outbox(table);
         let owner = recipient.unwrap_or(&self.facts.role.name);
         let function = self.facts.schema.function(Functions::RemovedRows.name());
-        let mut sql = polled_table_sql(&source.outbox, &source.options);
         match function.filter(|function| function.owner != owner) {
             // The function's owner would see the deleted rows, and the table's owner could run code as that role.
             Some(function) => {
@@ -71,25 +73,6 @@ impl Planner<'_> {
             self.hand_over_trigger_function(recipient);
         }
     }
-}
-
-/// Returns an error if the configuration describes another table than the default one.
-fn mismatch(source: &PollSource) -> Option<Finding> {
-    let reference = Options::default();
-    let is_mapped = source.options.columns != reference.columns || source.options.statuses != reference.statuses;
-    let required = source.outbox.router.required_columns();
-    let other = match required.iter().find(|column| !REFERENCE_COLUMNS.contains(column)) {
-        Some(column) => format!("the column \"{column}\""),
-        None if is_mapped => "what [poll.columns] or [poll.statuses] names".to_owned(),
-        None => return None,
-    };
-    let message = format!("the table that walpost creates in poll mode would not have {other}");
-    Some(Finding::error(
-        codes::COLUMN_MISSING,
-        subject_of(&source.outbox.table),
-        message,
-        "remove that setting, or create the table yourself",
-    ))
 }
 
 impl TablePlanner<'_> {

@@ -14,9 +14,6 @@ use crate::set_up::grants::Grants;
 use crate::set_up::step::Execution;
 use crate::set_up::{Action, Step};
 
-/// What a polling relay needs on its outbox.
-pub(super) const POLL: &str = "SELECT, UPDATE, DELETE";
-
 const AS_OWNER: &str = "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL";
 
 impl<'a> Planner<'a> {
@@ -48,7 +45,7 @@ impl<'a> Planner<'a> {
 
     /// Plans the grants on the new tables and functions for the applications' owners.
     pub(super) fn application_privileges(&mut self) {
-        match self.ownership.sharer() {
+        match self.ownership.sharer().or(self.facts.relays.schema_lender.as_deref()) {
             Some(name) => self.share_new_tables(name),
             None => {
                 for name in self.callers_of_new_functions() {
@@ -170,7 +167,7 @@ impl<'a> Planner<'a> {
         }
         for table in self.wanted.outboxes() {
             grants.schema(&table.schema);
-            grants.table(self.privileges_on_outbox(), &quote_table(table));
+            grants.table(self.wanted.privileges_on_outbox(), &quote_table(table));
         }
         grants
     }
@@ -187,16 +184,6 @@ impl<'a> Planner<'a> {
             }
         }
         names
-    }
-
-    fn privileges_on_outbox(&self) -> &'static str {
-        if self.wanted.is_polling() {
-            POLL
-        } else if self.wanted.requires(RelayTable::Coverage) {
-            "SELECT, DELETE"
-        } else {
-            "SELECT"
-        }
     }
 
     /// Reports the privileges that the role lacks, so that the server does not reject the plan halfway through.
@@ -222,13 +209,15 @@ impl<'a> Planner<'a> {
     fn missing_create(&self) -> Option<Finding> {
         let place = self.plan.steps.iter().find_map(|step| self.forbidden_place(step))?;
         let message = format!("the role \"{}\" lacks the CREATE privilege on {place}", self.facts.role.name);
-        if self.wanted.is_polling() {
+        let lacks_outbox = self.facts.outboxes.iter().any(|inspected| inspected.found.is_none());
+        if self.wanted.is_polling() && !lacks_outbox {
             return Some(Finding::error(codes::ROLE_LACKS_CREATE, "source.url", message, AS_OWNER));
         }
-        let lacks_outbox = self.facts.outboxes.iter().any(|inspected| inspected.found.is_none());
+        let is_first = !self.facts.schema.exists && self.facts.slot.is_none() && self.facts.publications.is_empty();
         let remedy = Hint::new("let the owner run the SQL from: ")
             .walpost(format!(
-                "config sql{} --grant-to {}",
+                "config sql{}{} --grant-to {}",
+                if is_first && self.wanted.fits_short_migration() { " --short" } else { "" },
                 if lacks_outbox { " --with-outbox" } else { "" },
                 quote_identifier(&self.facts.role.name)
             ))

@@ -239,7 +239,7 @@ fn for_any_database(wal: &WalSource) -> String {
         statements.push(format!(
             "IF NOT EXISTS (SELECT FROM pg_publication WHERE pubname = {}) THEN
     IF has_slot THEN
-        RAISE SQLSTATE 'WP001' USING HINT = 'Run: walpost check',
+        RAISE SQLSTATE 'WP001' USING HINT = 'After a migration down, run: walpost remove --accept-loss --yes. Otherwise run: walpost check',
             MESSAGE = '[publication_missing] the slot exists, and cannot be read with a newer publication';
     END IF;
     {create};

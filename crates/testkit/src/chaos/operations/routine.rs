@@ -83,7 +83,7 @@ impl<'a> RoutineRound<'a> {
     }
 
     fn prepare(options: &Options, template: &Template, plan: &'a Plan) -> Result<Self, Error> {
-        let shop = Ordinary::prepare_on(&options.program, plan.shape.mode, template.version(), &options.kafka)?;
+        let shop = Ordinary::prepare_long_form(&options.program, plan.shape.mode, template.version(), &options.kafka)?;
         let clock = Clock(Instant::now());
         Ok(Self {
             plan,

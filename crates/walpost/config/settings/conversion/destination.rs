@@ -44,6 +44,11 @@ impl Conversion<'_> {
             }
             values.0.insert(property.name.clone(), property.value.clone());
         }
+        if self.omitted.has_sink_login() {
+            // The remaining keys may not suffice to find the address.
+            let address = build(kind, &values).map(|built| built.address()).unwrap_or_default();
+            return Some(Destination { kind, address, values, templates });
+        }
         for missing in kind.keys().filter(|key| key.is_required && values.text(key.name).is_none()) {
             let key = join(section, missing.name);
             if kind.build.is_some() && !self.findings.has_error_for(&key) {

@@ -17,7 +17,7 @@ use crate::config::finding::Place;
 use crate::config::raw::File;
 use crate::config::raw::events::{self as raw, Action, ContentMode, OnMissingContract, Steps};
 use crate::config::value::Text;
-use crate::config::{Purpose, contract_files, key_file};
+use crate::config::{contract_files, key_file};
 use crate::registry::Registry;
 
 /// The keys that the configuration names.
@@ -49,7 +49,7 @@ impl Conversion<'_> {
     }
 
     fn key(&mut self, field: &Field<Option<Text>>) -> Option<Key> {
-        let path = Path::new(&field.value.as_ref().filter(|_| self.purpose == Purpose::Routing)?.value);
+        let path = Path::new(&field.value.as_ref().filter(|_| self.purpose.routes_rows())?.value);
         if self.env.is_readable_by_all(path) {
             let file = path.display();
             self.warn(field, format!("[config_secret_exposed] {file} is world-readable; run `chmod 600 {file}`"));
@@ -60,7 +60,7 @@ impl Conversion<'_> {
     /// Returns an outbox's pipeline. A step whose section has an error is left out, and the error is recorded.
     pub(super) fn pipeline(&mut self, steps: &Steps, context: Context<'_>) -> Pipeline<Registry> {
         let mut pipeline = Pipeline::new(context.router.extensions().type_column.clone());
-        let contract = steps.contract.as_ref().filter(|_| self.purpose == Purpose::Routing);
+        let contract = steps.contract.as_ref().filter(|_| self.purpose.routes_rows());
         pipeline.validation = contract.and_then(|section| self.validation(section, context.router));
         pipeline.redactor =
             (!steps.redact.is_empty()).then(|| self.redactor(&steps.redact, &context, pipeline.validation.as_ref()));

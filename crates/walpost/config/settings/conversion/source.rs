@@ -8,6 +8,7 @@ use walpost_postgres::{ConnectionSettings, SlotName};
 use super::super::{Source, adapters, files, rotation};
 use super::Conversion;
 use crate::config::field::Field;
+use crate::config::overrides::LIBPQ_SELECTORS;
 use crate::config::raw;
 use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Names, Text};
@@ -20,7 +21,7 @@ impl Conversion<'_> {
         match SlotName::new(field.value.value.as_str()) {
             Ok(slot) => Some(slot),
             Err(error) => {
-                self.error(field, format!("{error}; use 1 to {MAX_NAME_BYTES} characters from a-z, 0-9 and _"));
+                self.error(field, format!("{error}; {}", slot_remedy(&field.value.value)));
                 None
             }
         }
@@ -91,12 +92,12 @@ impl Conversion<'_> {
         match &source.url.value {
             Some(url) => Some(url.value.clone()),
             None if self.findings.has_error_for(&source.url.key) || self.findings.has_error_for("source") => None,
-            None if ["PGHOST", "PGDATABASE", "PGSERVICE"].iter().any(|name| self.env.variable(name).is_some()) => {
+            None if LIBPQ_SELECTORS.iter().any(|name| self.env.variable(name).is_some()) => {
                 Some("postgres://".to_owned())
             }
             None => {
                 let reason = "[config_missing_key] no database is configured; set \
-                              url = \"postgres://user@host:5432/database\", or set PGHOST and PGDATABASE";
+                              url = \"postgres://user@host:5432/database\", or set the variable DATABASE_URL";
                 self.findings.error(&source.url.key, source.place, reason);
                 None
             }
@@ -201,6 +202,13 @@ impl Conversion<'_> {
         }
         is_valid.then(|| names.clone())
     }
+}
+
+/// Says how to correct a slot name. It is often made from the name of a branch, which has hyphens and slashes.
+fn slot_remedy(name: &str) -> String {
+    let rule = format!("use 1 to {MAX_NAME_BYTES} characters from a-z, 0-9 and _");
+    let valid = name.to_lowercase().replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+    if SlotName::new(valid.as_str()).is_ok() { format!("{rule}, as in {valid:?}") } else { rule }
 }
 
 /// Returns whether the connection string sets this parameter.

@@ -16,6 +16,12 @@ fn every_form_matches_equivalent_url() {
         ("postgresql+psycopg://u@h/d\n", "postgres://u@h/d"),
         ("postgresql://u@h/d?schema=public&connection_limit=5&pgbouncer=true", "postgres://u@h/d"),
         ("postgresql://u@h/d?serverVersion=16&charset=utf8&sslmode=require", "postgres://u@h/d?sslmode=require"),
+        ("postgres://u@h/d?pool_max_conns=10&default_query_exec_mode=exec&search_path=a", "postgres://u@h/d"),
+        ("postgres://u@h/d?x-migrations-table=m&pool=5&encoding=unicode&timezone=UTC", "postgres://u@h/d"),
+        ("host=h user=u password=p dbname=d TimeZone=Asia/Shanghai", "postgres://u:p@h/d"),
+        ("postgresql+asyncpg://u@h/d?ssl=verify-full", "postgres://u@h/d?sslmode=verify-full"),
+        ("postgres://u@h/d?sslmode=require&ssl=false", "postgres://u@h/d?sslmode=require"),
+        ("postgres://u@h/d?ssl=false&sslmode=require", "postgres://u@h/d?sslmode=require"),
         ("postgres://u@h/d?ssl=true", "postgres://u@h/d?sslmode=require"),
         ("user=u requiressl=1", "postgres://u@?sslmode=require"),
         ("user=u sslrootcert=system", "postgres://u@?sslrootcert=system&sslmode=verify-full"),
@@ -54,6 +60,10 @@ fn rejects_malformed_strings_without_leaking_password() {
         "user=u hostaddr=name",
         "user=u ssl_min_protocol_version=SSLv3",
         "user=u service=none",
+        "user=u role=admin",
+        "postgres://u@h/d?ssl=maybe",
+        "postgres://u@h/d?sslaccept=strict",
+        "postgres://u@h/d?socket=/run/other",
     ] {
         let error = read(text, |_| None).expect_err(text);
         assert!(!format!("{error} {error:?}").contains("hunter2"), "{error}");

@@ -38,7 +38,8 @@ impl TablePlanner<'_> {
             self.report(Severity::Warning, codes::OUTBOX_INHERITANCE_CHILD, &message, remedy);
         }
         let is_partitioned = shape.kind == 'p';
-        if is_partitioned && shape.identity != std::slice::from_ref(id) {
+        let is_filled = self.facts.has_id_sequence || !self.has_column(id);
+        if is_partitioned && shape.identity != std::slice::from_ref(id) && !is_filled {
             let message = format!("nothing keeps column \"{id}\" unique across the partitions");
             let remedy = "fill it from one sequence, because the ID gives the order and selects rows in walpost dlq";
             self.report(Severity::Warning, codes::POLL_ID_NOT_UNIQUE, &message, remedy);
