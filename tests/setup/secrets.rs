@@ -31,6 +31,7 @@ fn commands_work_without_the_secrets_of_kafka_and_the_status_page() {
         shop.configure(|config| config.set("http", "token", "'0123456789abcdef'")).unwrap();
         let relay = shop.start_instance().unwrap();
         shop.insert(ROUTE, "1", "1").unwrap();
+        shop.sql(Role::Owner, "GRANT DELETE ON outbox TO walpost").unwrap();
         shop.configure(|config| {
             let config = config.set("sink.kafka", "bootstrap.servers", "'${UNSET_BROKERS}'");
             with_kafka_login(config).set("http", "token", MISSING)

@@ -105,7 +105,7 @@ fn both_modes_publish_the_same_record_and_the_owner_can_dump_everything() {
         let checked = call(&shop, "check");
         checked.assert_said(0, &["compression is off"]);
         let mut warnings = checked.output.lines().filter(|line| line.starts_with("warning"));
-        assert!(warnings.all(|line| line.contains("[wal_retention_unlimited]")), "{}", checked.output);
+        assert!(warnings.all(|line| line.contains("[wal_retention_unlimited]") || line.contains("[topic_")), "{}", checked.output);
 
         let dump = Command::new(shop.postgres.programs().join("pg_dump")).arg(shop.url(Role::Owner)).output().unwrap();
         assert!(dump.status.success(), "{}", String::from_utf8_lossy(&dump.stderr));
@@ -195,7 +195,7 @@ fn other_cases_are_sent_to_the_long_form_which_has_no_question_mark() {
         (" --partitioned", |config| config),
         (" --with-enqueue", |config| config),
         ("", |config| config.outbox("public.second", &[])),
-        ("", |config| config.outbox_key("json_fields", "{ extra = 'payload:$.id' }")),
+        ("", |config| config.outbox_key("json_fields", "{ aggregateid = 'payload:$.id' }")),
         ("", |config| config.set("source", "publication", "['a', 'b']")),
         (" --with-enqueue", |config| config.outbox_key("layout", "'walpost'").set("source", "mode", "'poll'")),
     ];

@@ -84,7 +84,7 @@ async fn idle_slot(context: &Context) -> Result<SlotCondition, PostgresError> {
         .map_or(SlotCondition::Idle, |finding| SlotCondition::Unusable(finding.hint)))
 }
 
-pub(super) async fn unreadable_slot(context: &Context) -> Checked {
+pub(crate) async fn unreadable_slot(context: &Context) -> Checked {
     let source = context.configured.source();
     let sql = context.sql().await?;
     let probe = || precedes_publication(sql, source.connection(), source.slot(), source.publications());
@@ -92,7 +92,9 @@ pub(super) async fn unreadable_slot(context: &Context) -> Checked {
         return Ok(Vec::new());
     }
     let message = "the relay cannot read the slot any further, because its publication did not exist at that position";
-    Ok(vec![Finding::error(codes::SLOT_BEFORE_PUBLICATION, "source.slot", message, new_slot_hint(context).await?)])
+    let reset = Hint::new("to reset a development database, run: ").walpost("remove --accept-loss --yes");
+    let hint = new_slot_hint(context).await?.also(reset);
+    Ok(vec![Finding::error(codes::SLOT_BEFORE_PUBLICATION, "source.slot", message, hint)])
 }
 
 async fn new_slot_hint(context: &Context) -> Result<Hint, PostgresError> {

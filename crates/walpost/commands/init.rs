@@ -66,8 +66,10 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
     let mut preparation = Preparation::inspect(settings, Caller::Operator, extras, needs_repair).await?;
     preparation.review(settings).await?;
     preparation.check_obstacles()?;
-    let adoptions =
-        checks::gaps::with_unreadable_slot(settings, preparation.adoption_warnings(settings).await?).await?;
+    let mut adoptions = preparation.adoption_warnings(settings).await?;
+    if !adoptions.is_empty() || preparation.takes_over_idle_slot() {
+        adoptions.extend(checks::gaps::unreadable_slot(&Context::new(settings, User::Init)).await?);
+    }
     if is_dry_run {
         say!("{}", script::dry_run(&preparation.plan).trim_end());
         for finding in &adoptions {

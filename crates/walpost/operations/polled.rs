@@ -142,7 +142,8 @@ impl<'a> Polled<'a> {
     /// Creates walpost's own tables, for `source.create`. Only `walpost init` changes the outbox table.
     pub(crate) async fn create(self, sql: &sql::Session) -> Result<(), PostgresError> {
         let mut steps = self.inspect(sql, Caller::Relay, &Extras::default()).await?.plan.steps;
-        steps.retain(is_created_by_relay);
+        // The grants let the schema's owner read the new tables.
+        steps.retain(|step| is_created_by_relay(step) || step.action == Action::Grant);
         for step in &steps {
             tracing::info!(code = "creating", sql = step.sql, reason = step.reason(), "creating");
         }

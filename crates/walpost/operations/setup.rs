@@ -377,6 +377,12 @@ impl Preparation {
         Err(refusal(&self.plan.missing_privileges))
     }
 
+    /// Returns whether the slot exists without a checkpoint or a reader, as it does after a reset of the schema.
+    pub(crate) fn takes_over_idle_slot(&self) -> bool {
+        let is_idle = self.facts.slot.as_ref().is_some_and(|slot| slot.active_pid.is_none());
+        is_idle && self.store.keeps_a_checkpoint() && !self.has_checkpoint()
+    }
+
     fn has_checkpoint(&self) -> bool {
         self.facts.checkpoint.as_ref().is_some_and(Checkpoint::has_begun)
     }
