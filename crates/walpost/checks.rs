@@ -213,6 +213,11 @@ impl Check {
         self.scope != other_mode && (self.users.contains(&context.user) || self.users.contains(&implied))
     }
 
+    /// Returns whether it reports rows that go out by themselves. The relay notices when their number changes.
+    pub(crate) fn is_about_waiting_rows(&self) -> bool {
+        [stringify!(delayed::deferred_rows), stringify!(poll::retrying_rows)].contains(&self.name)
+    }
+
     /// Returns whether `walpost status` runs this check too.
     pub(crate) fn is_rechecked(&self) -> bool {
         self.kind != Kind::Advice && self.users.contains(&User::Status)

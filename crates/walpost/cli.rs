@@ -37,6 +37,7 @@ use walpost_core::time::Timestamp;
 use crate::config::Purpose;
 use crate::exit::Exit;
 use crate::operations::destination;
+use crate::report::problems::Detail;
 use crate::{commands, config, debezium, output, telemetry};
 
 const CONFIG_NEW_EXAMPLES: &str = "\
@@ -85,7 +86,7 @@ enum Command {
     /// adding an outbox.
     Init(setup::Init),
     /// Check that the relay can run; changes nothing
-    Check(ConfigFile),
+    Check(Check),
     /// Show, move, copy or delete the stored position
     #[command(subcommand)]
     Checkpoint(Checkpoint),
@@ -101,33 +102,33 @@ enum Command {
     /// Show relay, slot and checkpoint status; exits with 10 if unhealthy
     ///
     /// Queries the database for the slot, checkpoint and publication, and queries the running relay at http.listen.
-    /// Prints its verdict, each problem, and then a short table. Works while the relay is stopped, and changes
+    /// Prints its verdict, each problem, the route and what waits. Works while the relay is stopped, and changes
     /// nothing.
     Status(Status),
     /// Wait until all earlier events are out; exits with 9 on a timeout
     ///
     /// Returns once every event that was committed before the call is published, filtered, dropped or erased. Exits
     /// with 5 while a dead letter is open. Waits for a backfill, but not for open transactions or events that are
-    /// scheduled for later. Needs only the database, and changes nothing. See docs/waiting.md.
+    /// scheduled for later. Needs only the database, and changes nothing. See `walpost man --read waiting`.
     Wait(Wait),
     /// Print new events as they would be published; consumes nothing
     ///
     /// Applies the filters, contracts and redaction of the configuration. Prints JSON lines into a pipe, and a readable
     /// form on a terminal. Needs neither the relay nor the broker. In WAL mode, the server needs room for one more
-    /// replication slot. See docs/replay.md.
+    /// replication slot. See `walpost man --read replay`.
     #[command(after_long_help = events::TAIL_EXAMPLES)]
     Tail(events::Tail),
     /// Send published events again, from the table or an archive
     ///
     /// Without --yes, only counts the events. Works while the relay runs. Each record keeps its id, and gets the header
     /// walpost-replay. Skips unpublished, dead-lettered and erased rows. To send dead letters, use `walpost dlq replay`.
-    /// See docs/replay.md.
+    /// See `walpost man --read replay`.
     #[command(after_long_help = events::REPLAY_EXAMPLES)]
     Replay(events::Replay),
     /// Show what became of an event, or of the events of a key
     ///
     /// Prints each row's state, the reason, its type, its topic and the next command, oldest first. Prints no payload, changes
-    /// nothing, and works without a running relay. See docs/explain.md.
+    /// nothing, and works without a running relay. See `walpost man --read explain`.
     #[command(after_long_help = events::EXPLAIN_EXAMPLES)]
     Explain(events::Explain),
     /// List who replayed, dropped, erased, filled or pruned events
@@ -142,13 +143,13 @@ enum Command {
     ///
     /// Without --yes, only counts the rows. Keeps every row that is unconfirmed, has an open DLQ entry, or may have
     /// missed the stream. Works while the relay runs. In WAL mode, the server needs room for one more replication slot.
-    /// Removed rows are unavailable to `repair --fill` and `reconcile`. See docs/retention.md.
+    /// Removed rows are unavailable to `repair --fill` and `reconcile`. See `walpost man --read retention`.
     #[command(after_long_help = "Example:\n  walpost prune --older-than 7d --archive /srv/archive --yes")]
     Prune(tables::Prune),
     /// Retire this relay from its database: drop its slot and its progress
     ///
     /// Without --yes, only shows a preview. Refuses while an instance runs. Changes nothing outside this database, and
-    /// keeps the outbox's rows. Prints the SQL for what remains. See docs/removal.md.
+    /// keeps the outbox's rows. Prints the SQL for what remains. See `walpost man --read removal`.
     Remove {
         #[command(flatten)]
         config: ConfigFile,
@@ -162,14 +163,14 @@ enum Command {
     ///
     /// Reports missing, duplicated, unknown and altered events. Events that are in flight or in the DLQ are not
     /// differences. Works while the relay runs. In WAL mode, the server needs room for one more replication slot.
-    /// The sink must be Kafka, NATS or Redis. See docs/retention.md.
+    /// The sink must be Kafka, NATS or Redis. See `walpost man --read retention`.
     #[command(after_long_help = "Example:\n  walpost reconcile --since 1h")]
     Reconcile(compare::Reconcile),
     /// Compare with another relay, without publishing; exits with 5 if they differ
     ///
     /// Reads new transactions through a temporary slot, and compares the records that walpost would publish with those
     /// that appear in the topics. Reports missing, extra, duplicated, altered and reordered events. Also exits with 5
-    /// if there was no event to compare. Leaves nothing behind. See docs/adopting.md.
+    /// if there was no event to compare. Leaves nothing behind. See `walpost man --read adopting`.
     #[cfg(feature = "kafka")]
     #[command(after_long_help = "Example:\n  walpost shadow --duration 10m")]
     Shadow(compare::Shadow),
@@ -185,12 +186,15 @@ enum Command {
         /// The shell to generate the script for
         shell: clap_complete::Shell,
     },
-    /// Write one man page for each command
-    #[command(hide = true, after_help = "Example:\n  walpost man /usr/local/share/man/man1")]
+    /// Print a page of the manual, or write one man page for each command
+    #[command(after_help = MAN_EXAMPLES)]
     Man {
-        /// An existing directory for the pages
-        #[arg(value_name = "DIR")]
-        folder: PathBuf,
+        /// An existing directory for the man pages
+        #[arg(value_name = "DIR", conflicts_with = "read")]
+        folder: Option<PathBuf>,
+        /// Print this page as Markdown, or only the section after #; without it, print the index
+        #[arg(long, value_name = "PAGE")]
+        read: Option<String>,
     },
 }
 
@@ -217,7 +221,7 @@ struct Run {
     /// Publish the events that are committed now, and exit
     ///
     /// Beside a live instance, waits for that one instead. Like --until, exits with 9 if no event is settled for a
-    /// minute. See docs/waiting.md.
+    /// minute. See `walpost man --read waiting`.
     #[arg(long, conflicts_with = "until")]
     drain: bool,
     /// Allow a switch to the stdout or null sink, or a change of sink or mode that abandons a slot or dead letters
@@ -234,6 +238,24 @@ struct Wait {
     timeout: Duration,
 }
 
+const MAN_EXAMPLES: &str = "Examples:
+  walpost man --read tutorial
+  walpost man --read runbook#wal-grows
+  walpost man /usr/local/share/man/man1";
+
+#[derive(Debug, Args)]
+struct Check {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// List a repeated finding for each table or topic
+    #[arg(long)]
+    verbose: bool,
+}
+
+fn detail(is_verbose: bool) -> Detail {
+    if is_verbose { Detail::Full } else { Detail::Short }
+}
+
 #[derive(Debug, Args)]
 struct Status {
     #[command(flatten)]
@@ -241,10 +263,13 @@ struct Status {
     /// Print one JSON object
     #[arg(long)]
     json: bool,
+    /// Also print each note, each repeated finding, the instances, the slot and the checkpoint
+    #[arg(long, conflicts_with_all = ["json", "watch"])]
+    verbose: bool,
     /// Show the running relay's status page until Ctrl-C
     ///
     /// Queries the relay at http.listen every two seconds, and does not connect to the database. Shows the relay's
-    /// state, open dead letters, throughput, lag and topics. See docs/monitoring.md#status-page.
+    /// state, open dead letters, throughput, lag and topics. See `walpost man --read monitoring#status-page`.
     #[arg(long, conflicts_with = "json")]
     watch: bool,
 }
@@ -345,7 +370,7 @@ enum Config {
     ///
     /// Use --short for a database's first outbox. Without it, the SQL also has the relay's own tables and functions,
     /// and can run twice. Either form runs in one transaction, and leaves the slot, and the columns and indexes of an
-    /// existing table, to `walpost init`. See docs/migrations.md.
+    /// existing table, to `walpost init`. See `walpost man --read migrations`.
     #[command(after_long_help = CONFIG_SQL_EXAMPLES)]
     Sql(setup::Sql),
     /// Print the configuration reference as Markdown
@@ -411,7 +436,9 @@ fn perform(command: Command) -> Exit {
             if drain { commands::drain(settings).await } else { commands::run(settings, until).await }
         }),
         Command::Init(init) => with_settings(Purpose::Routing, &init.setup.config, |settings| init.run(settings)),
-        Command::Check(config) => with_settings(Purpose::Relay, &config, commands::check),
+        Command::Check(Check { config, verbose }) => {
+            with_settings(Purpose::Relay, &config, |settings| commands::check_with(settings, detail(verbose)))
+        }
         Command::Checkpoint(action) => {
             let (config, action) = match action {
                 Checkpoint::Show(config) => (config, commands::Checkpoint::Show),
@@ -443,9 +470,9 @@ fn perform(command: Command) -> Exit {
         Command::Status(Status { config, watch: true, .. }) => {
             without_database(Purpose::Watching, &config, commands::watch)
         }
-        Command::Status(Status { config, json, .. }) => {
+        Command::Status(Status { config, json, verbose, .. }) => {
             let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
-            inspecting(&config, |settings| commands::status(settings, form))
+            inspecting(&config, |settings| commands::status_with(settings, form, detail(verbose)))
         }
         Command::Wait(Wait { config, timeout }) => inspecting(&config, |settings| commands::wait(settings, timeout)),
         Command::Contract(contract) => finish(async { contract.perform() }),
@@ -468,7 +495,8 @@ fn perform(command: Command) -> Exit {
         Command::Config(Config::Reference) => print(&config::reference::render()),
         Command::Config(Config::Schema) => print(&config::schema::render()),
         Command::Completions { shell } => write_out(&commands::completions(Cli::command(), shell)),
-        Command::Man { folder } => finish(async move { commands::man(Cli::command(), &folder) }),
+        Command::Man { folder: Some(folder), .. } => finish(async move { commands::man(Cli::command(), &folder) }),
+        Command::Man { read, .. } => finish(async move { commands::read_manual(read.as_deref()) }),
         Command::Config(Config::Cli) => print(&reference::render(Cli::command())),
         Command::Config(Config::Codes) => print(&codes::render()),
         Command::Config(Config::Metrics) => print(&telemetry::reference::render()),

@@ -28,7 +28,6 @@ mod config_new;
 mod config_sql;
 mod contract;
 mod dlq;
-mod effects;
 mod explain;
 mod history;
 mod import;
@@ -48,6 +47,7 @@ mod tail;
 mod wait;
 
 pub use check::check;
+pub(crate) use check::check_with;
 pub use checkpoint::{Checkpoint, Target, checkpoint};
 pub(crate) use config_new::{NewConfig, NewLayout, NewSink, config_new};
 pub(crate) use config_sql::{Migration, config_sql};
@@ -63,6 +63,7 @@ pub(crate) use init::init_with;
 pub(crate) use init::publication::alter_publication;
 pub(crate) use init::records::{accept_gap, retire};
 pub use init::{Init, init};
+pub(crate) use man_pages::read_manual;
 pub use man_pages::{completions, man};
 pub(crate) use prune::{Prune, prune};
 pub(crate) use reconcile::{Reconcile, reconcile};
@@ -74,8 +75,8 @@ pub(crate) use run::drain;
 pub use run::run;
 #[cfg(feature = "kafka")]
 pub(crate) use shadow::{Shadow, shadow};
-pub(crate) use status::watch;
 pub use status::{StatusFormat, status};
+pub(crate) use status::{status_with, watch};
 pub(crate) use tail::{Tail, tail};
 pub(crate) use wait::wait;
 

@@ -231,7 +231,8 @@ fn detect_other_format(text: &str) -> Option<Finding> {
              `walpost import debezium FILE > walpost.toml`"
         }
         (false, true) => {
-            "[config_is_json] the file is JSON, but walpost expects TOML; see docs/configuration.md for an example"
+            "[config_is_json] the file is JSON, but walpost expects TOML; for an example, see \
+             `walpost man --read configuration`"
         }
         (false, false) => return None,
     };

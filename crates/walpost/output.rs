@@ -11,8 +11,8 @@ use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Mutex, PoisonError};
 
 use console::Term;
-pub(crate) use problem::Problem;
-pub(crate) use terminal::has_colours;
+pub(crate) use problem::{Line, Problem};
+pub(crate) use terminal::{laid_out, laid_out_after};
 pub(crate) use walpost_core::internal::counted;
 use walpost_core::internal::{Diagnostic, Finding, Hint, codes};
 
@@ -36,7 +36,7 @@ pub fn line(line: Arguments<'_>) {
 /// Prints a line of a report for people, which a terminal shows coloured and wrapped. Only the typed commands of a
 /// [`Hint`] stay on one line.
 pub(crate) fn report(line: impl Into<Hint>) {
-    keep(writeln!(io::stdout().lock(), "{}", terminal::laid_out(&line.into(), &Term::stdout())));
+    keep(writeln!(io::stdout().lock(), "{}", laid_out(&line.into(), &Term::stdout())));
 }
 
 /// Prints a line to standard error. A failure to write it cannot be reported anywhere.
@@ -46,13 +46,13 @@ pub(crate) fn error_line(line: impl Into<Hint>) {
 
 fn write_error(text: &Hint) {
     progress::suspend(|| {
-        let _ = writeln!(io::stderr().lock(), "{}", terminal::laid_out(text, &Term::stderr()));
+        let _ = writeln!(io::stderr().lock(), "{}", laid_out(text, &Term::stderr()));
     });
 }
 
 /// Prints a problem as part of a report.
 pub(crate) fn report_problem(problem: &Problem) {
-    keep(writeln!(io::stdout().lock(), "{}", terminal::laid_out(&problem.text, &Term::stdout())));
+    keep(writeln!(io::stdout().lock(), "{}", laid_out(&problem.text, &Term::stdout())));
 }
 
 /// Prints a finding as part of a report.

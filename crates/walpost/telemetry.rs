@@ -28,6 +28,7 @@ pub mod reference;
 pub mod server;
 pub mod stall;
 pub mod status;
+pub(crate) mod summary;
 pub(crate) mod takeover;
 pub(crate) mod traces;
 pub(crate) mod upkeep;

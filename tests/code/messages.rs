@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
 
 use fancy_regex::Regex;
 use walpost_core::internal::codes::{self, Nature};
 
 use super::codes::PRODUCT;
+use crate::support::rig::WALPOST;
 use crate::support::sources::sources;
 
 /// Returns the first group of each match, in lower case, in the product's files outside the excluded ones.
@@ -136,4 +138,26 @@ fn suggested_commands_come_from_hints() {
 fn only_released_functions_use_the_finding_that_is_text() {
     let released = ["core/src/diagnostic", "admin/preflight.rs", "set_up/released/", "telemetry/events.rs"];
     assert_eq!(find(r"(\.sentence\b|without_severity)", &released), BTreeSet::new());
+}
+
+#[test]
+fn every_pointer_to_the_manual_works_without_a_clone() {
+    let pointers = find(r"walpost man --read ([\w#-]+)", &["tests"]);
+    assert!(pointers.len() > 20, "{pointers:?}");
+    for (reference, file) in pointers {
+        let printed = Command::new(&*WALPOST).args(["man", "--read", &reference]).output().unwrap();
+        assert!(printed.status.success() && printed.stdout.starts_with(b"#"), "{file}: {reference}");
+    }
+    // These generate or embed pages of the manual, or give the status page the path of a runbook entry.
+    let own = [
+        "tests",
+        "reference.rs",
+        "cli/codes.rs",
+        "import/src/page.rs",
+        "manual.rs",
+        "telemetry/page/",
+        "bench/",
+        "testkit/",
+    ];
+    assert_eq!(find(r"(docs/[\w-]+\.md)", &own), BTreeSet::new());
 }

@@ -14,6 +14,7 @@ use std::fs;
 use walpost_testkit::consumer::Received;
 use walpost_testkit::ordinary::{Mode, Ordinary, Role};
 use walpost_testkit::relay::Ended;
+use walpost_testkit::servers::{Postgres, shared_kafka};
 
 use crate::support::manual::read;
 use crate::support::rig::{LIMIT, WALPOST};
@@ -23,6 +24,11 @@ const MODES: [Mode; 2] = [Mode::Wal, Mode::Poll];
 
 fn prepare(mode: Mode) -> Ordinary {
     Ordinary::prepare(&*WALPOST, mode).unwrap()
+}
+
+/// Prepares a shop whose migration has also created walpost's tables, triggers and functions.
+fn prepare_long_form(mode: Mode) -> Ordinary {
+    Ordinary::prepare_long_form(WALPOST.as_ref(), mode, Postgres::builder(), shared_kafka()).unwrap()
 }
 
 fn call(shop: &Ordinary, line: &str) -> Ended {

@@ -9,6 +9,7 @@ mod lasting;
 mod removed_rows;
 mod report;
 mod status;
+mod story;
 mod wait;
 
 use walpost_testkit::destinations::{Reply, Server as _, Webhook};

@@ -1,6 +1,7 @@
 //! Stages the problems that users meet most, and keeps what walpost says about each.
 
 mod snapshot;
+mod views;
 
 use std::fs;
 
@@ -157,7 +158,7 @@ fn no_poller_runs() {
 fn row_is_too_large() {
     let rig = ready("large");
     insert(&rig, "order", TOO_LARGE);
-    assert_with_relay("row_is_too_large", &rig, "1 dead letter is open", &["row_dead_lettered"]);
+    assert_with_relay("row_is_too_large", &rig, "1 event has failed", &["row_dead_lettered"]);
 }
 
 #[test]

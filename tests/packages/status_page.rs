@@ -76,7 +76,7 @@ fn status_and_watch_use_the_token_and_show_dead_letters_as_text() {
     assert_lists_the_failed_row(&rig, &relay);
     rig.call(&["status", "--watch"]).assert_said(3, &["[http_address_unknown]"]);
     use_address_of(&mut rig, &relay);
-    rig.call(&["status"]).assert_said(0, &["ready, streaming"]);
+    rig.call(&["status", "--verbose"]).assert_said(0, &["ready, streaming"]);
     let watch = rig.walpost.begin(&["status", "--watch"]).unwrap();
     watch.wait_for_line(r"\u{1b}[2J\u{202e}\nstate: fine", LIMIT).unwrap();
 

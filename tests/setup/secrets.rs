@@ -42,7 +42,7 @@ fn commands_work_without_the_secrets_of_kafka_and_the_status_page() {
             assert!(ended.code() == Some(0) && !ended.output.contains("warning"), "{command}: {ended:?}");
         }
         let status = shop.call_beside(&relay, &["status"]).unwrap();
-        status.assert_said(0, &["healthy, no problems found", "http.token, which you cannot read"]);
+        status.assert_said(0, &["status:     healthy\n", "http.token, which you cannot read"]);
         for command in ["run", "check", "config check", "reconcile --since 1h", "replay --since 1h"] {
             call(&shop, command).assert_said(3, &["[config_file_unreadable]", "sasl.password"]);
         }
@@ -71,7 +71,7 @@ fn an_unknown_address_is_no_change_of_the_destination() {
     assert!(!relay.log().contains("sink_changed"), "{}", relay.log());
 
     shop.configure(|_| without_secrets).unwrap();
-    call(&shop, "status").assert_said(0, &["healthy, no problems found"]);
+    call(&shop, "status").assert_said(0, &["status:     healthy\n"]);
 }
 
 #[test]

@@ -105,7 +105,11 @@ fn both_modes_publish_the_same_record_and_the_owner_can_dump_everything() {
         let checked = call(&shop, "check");
         checked.assert_said(0, &["compression is off"]);
         let mut warnings = checked.output.lines().filter(|line| line.starts_with("warning"));
-        assert!(warnings.all(|line| line.contains("[wal_retention_unlimited]") || line.contains("[topic_")), "{}", checked.output);
+        assert!(
+            warnings.all(|line| line.contains("[wal_retention_unlimited]") || line.contains("[topic_")),
+            "{}",
+            checked.output
+        );
 
         let dump = Command::new(shop.postgres.programs().join("pg_dump")).arg(shop.url(Role::Owner)).output().unwrap();
         assert!(dump.status.success(), "{}", String::from_utf8_lossy(&dump.stderr));

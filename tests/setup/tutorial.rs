@@ -27,9 +27,8 @@ fn follow(page: &str) -> Shell {
 fn tutorial_delivers_its_events_without_warnings() {
     let shell = follow(&read(TUTORIAL));
     let log = fs::read_to_string(shell.directory().join("walpost.log")).unwrap();
-    // The test's server is not durable, and may hold the slot for a moment after the kill.
-    let expected = ["[fsync_off]", "[standing_by]"];
-    let is_unexpected = |line: &str| line.contains(" WARN walpost") && !expected.iter().any(|code| line.says(code));
+    // The test's server is not durable.
+    let is_unexpected = |line: &str| line.contains(" WARN walpost") && !line.says("[fsync_off]");
     assert!(log.says("[drained]") && !log.lines().any(is_unexpected), "{log}");
 }
 

@@ -23,7 +23,7 @@ pub const SQS: Kind = Kind {
         derive: |_, _| None,
         only: &[],
         differences: "walpost makes each key a message group, so events of different keys are no longer in order. It \
-                      adds attributes and a deduplication ID, and encodes a binary payload. See docs/aws.md.",
+                      adds attributes and a deduplication ID, and encodes a binary payload. See `walpost man --read aws`.",
     },
     #[cfg(feature = "transport")]
     build: Some(transport::build_sqs),
@@ -46,7 +46,7 @@ pub const SNS: Kind = Kind {
         only: &[],
         differences: "walpost takes the message group from the key, never from a header, and sets its own \
                       deduplication ID. It adds attributes, and packs those beyond ten into one. In {topic}, dots \
-                      become hyphens, so a FIFO topic needs .fifo in topic_arn. See docs/aws.md.",
+                      become hyphens, so a FIFO topic needs .fifo in topic_arn. See `walpost man --read aws`.",
     },
     #[cfg(feature = "transport")]
     build: Some(transport::build_sns),

@@ -21,6 +21,58 @@ pub enum State {
     Unproven,
 }
 
+/// What people read for the state of an event, in every command, on the status page and in the log. JSON keeps the
+/// released words of [`State`] and of the DLQ, which do not show whether an event goes out by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Name {
+    /// It is on its way, or next in a backlog.
+    Pending,
+    /// Its time has not come.
+    Scheduled,
+    /// The relay tries it again by itself.
+    Retrying,
+    /// It goes out by itself once its route opens.
+    Deferred,
+    /// The destination has acknowledged it.
+    Published,
+    /// It waits for an operator.
+    Failed,
+    /// It waits behind an earlier event with the same key.
+    Parked,
+    /// An operator has requested its replay.
+    Replaying,
+    /// An operator has requested that it be dropped.
+    Dropping,
+    /// It is never published.
+    Dropped,
+    /// Like `Dropped`, and its dead letter was deleted.
+    Erased,
+    /// It is not meant for this relay.
+    Filtered,
+    /// Nothing shows whether it was published.
+    Unproven,
+}
+
+impl std::fmt::Display for Name {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Pending => "pending",
+            Self::Scheduled => "scheduled",
+            Self::Retrying => "retrying",
+            Self::Deferred => "deferred",
+            Self::Published => "published",
+            Self::Failed => "failed",
+            Self::Parked => "parked",
+            Self::Replaying => "replaying",
+            Self::Dropping => "dropping",
+            Self::Dropped => "dropped",
+            Self::Erased => "erased",
+            Self::Filtered => "filtered",
+            Self::Unproven => "unproven",
+        })
+    }
+}
+
 /// Why a row has its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
@@ -135,6 +187,24 @@ impl Reason {
             Self::Erased => State::Erased,
             Self::Excluded | Self::OtherStatus => State::Filtered,
             Self::NotFollowed | Self::FilterUnproven => State::Unproven,
+        }
+    }
+
+    /// Returns what people read for a row with this reason.
+    #[must_use]
+    pub fn name(self) -> Name {
+        match self {
+            Self::Unconfirmed | Self::BehindUnconfirmed | Self::OlderTransactionOpen | Self::Ready => Name::Pending,
+            Self::Scheduled => Name::Scheduled,
+            Self::Retrying => Name::Retrying,
+            Self::Deferred => Name::Deferred,
+            Self::Settled => Name::Published,
+            Self::Failed => Name::Failed,
+            Self::BehindFailedRow => Name::Parked,
+            Self::Dropped => Name::Dropped,
+            Self::Erased => Name::Erased,
+            Self::Excluded | Self::OtherStatus => Name::Filtered,
+            Self::NotFollowed | Self::FilterUnproven => Name::Unproven,
         }
     }
 

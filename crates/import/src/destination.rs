@@ -52,7 +52,11 @@ pub(crate) fn sink(kind: &Kind, stream: Option<&str>, options: &mut OptionMap, d
     for (option, supported) in debezium.only {
         let name = full_name(option);
         if let Some(value) = options.take(&name).filter(|value| !value.trim().eq_ignore_ascii_case(supported)) {
-            draft.block(&name, &value, &format!("walpost supports only {supported}; see docs/destinations.md."));
+            draft.block(
+                &name,
+                &value,
+                &format!("walpost supports only {supported}; see `walpost man --read destinations`."),
+            );
         }
     }
     options.take(TYPE);

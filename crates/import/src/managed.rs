@@ -40,7 +40,7 @@ pub(crate) fn rewrite(options: &mut OptionMap) -> Section {
         options.take(name);
     }
     let why = "Confluent supplies this connector's login to Kafka, and defaults that its options do not show. Add an API \
-               key under [sink.kafka], as docs/kafka.md describes, and compare the records with `walpost shadow`.";
+               key under [sink.kafka], as `walpost man --read kafka` describes, and compare the records with `walpost shadow`.";
     undecided.block("connector.class", CLASS, why);
     undecided
 }
@@ -56,6 +56,10 @@ fn converter(side: &str, option: &str, options: &mut OptionMap, undecided: &mut 
         }
         "STRING" => options.put(key, STRING_CONVERTER),
         _ if side == "key" => undecided.block(option, &format, "walpost does not encode keys with a schema registry."),
-        _ => undecided.block(option, &format, "add an [outbox.registry] section, as docs/contracts.md describes."),
+        _ => undecided.block(
+            option,
+            &format,
+            "add an [outbox.registry] section, as `walpost man --read contracts` describes.",
+        ),
     }
 }

@@ -133,6 +133,25 @@ pub async fn list(session: &Session, since: Option<Timestamp>, limit: i64) -> Re
     session.query(&query, &[&limit]).await?.iter().map(entry).collect()
 }
 
+/// Returns a relay's newest operations of these kinds that were active since a time, unless they are known to have had
+/// no events.
+pub async fn with_events(
+    session: &Session,
+    relay: &str,
+    operations: &[&str],
+    since: Option<Timestamp>,
+    limit: usize,
+) -> Result<Vec<Entry>, Error> {
+    let since = optional_time(since);
+    let query = format!(
+        "SELECT * FROM walpost.history
+         WHERE relay = $1 AND operation = ANY ($2) AND (events > 0 OR finished_at IS NULL)
+           AND (coalesce(finished_at, started_at) >= {since}) IS NOT FALSE
+         ORDER BY id DESC LIMIT {limit}"
+    );
+    session.query(&query, &[&relay, &operations]).await?.iter().map(entry).collect()
+}
+
 /// Returns the highest ID of a finished operation.
 ///
 /// # Errors

@@ -146,6 +146,53 @@ pub async fn observe(session: &Session, source: &str, name: &str, value: &impl S
     write(session, &update).await
 }
 
+/// Starts the name of the observation by which an instance shows that it has not stopped cleanly. It is part of a stored
+/// format. Each instance has its own, because one that stops clears it only after its successor has set another.
+const RUNNING: &str = "running_1 ";
+
+/// Marks an instance as running, and returns whether another one is marked too.
+pub async fn mark_running(session: &Session, source: &str, instance: &str) -> Result<bool, Error> {
+    if !RelayTable::Publisher.is_usable(session).await? {
+        return Ok(false);
+    }
+    let own = quote_literal(&format!("{RUNNING}{instance}"));
+    let update = format!(
+        "{BACKGROUND_WRITE};
+         UPDATE walpost.publisher SET observed = observed || jsonb_build_object({own}, true) WHERE source = {}
+         RETURNING EXISTS ({})",
+        quote_literal(source),
+        other_markers(&own)
+    );
+    Ok(session.text_rows(&update).await?.first().is_some_and(|row| row.is_true(0)))
+}
+
+/// Clears the marker of an instance.
+pub async fn mark_stopped(session: &Session, source: &str, instance: &str) -> Result<(), Error> {
+    let own = quote_literal(&format!("{RUNNING}{instance}"));
+    let source = quote_literal(source);
+    write(session, &format!("UPDATE walpost.publisher SET observed = observed - {own} WHERE source = {source}")).await
+}
+
+/// Clears the markers of all other instances, and returns the name of one of those.
+pub async fn take_other_markers(session: &Session, source: &str, instance: &str) -> Result<Option<String>, Error> {
+    let others = other_markers(&quote_literal(&format!("{RUNNING}{instance}")));
+    let source = quote_literal(source);
+    let update = format!(
+        "{BACKGROUND_WRITE};
+         WITH found AS (SELECT ARRAY({others}) AS markers FROM walpost.publisher WHERE source = {source} FOR UPDATE)
+         UPDATE walpost.publisher SET observed = observed - markers FROM found WHERE source = {source}
+         RETURNING markers[1]"
+    );
+    let rows = session.text_rows(&update).await?;
+    Ok(rows.first().and_then(|row| row.text(0)?.strip_prefix(RUNNING)).map(str::to_owned))
+}
+
+fn other_markers(own: &str) -> String {
+    format!(
+        "SELECT name FROM jsonb_object_keys(observed) AS name WHERE starts_with(name, '{RUNNING}') AND name <> {own}"
+    )
+}
+
 /// Returns the profiles of the other relays that have a slot.
 ///
 /// # Errors

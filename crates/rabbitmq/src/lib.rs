@@ -22,7 +22,7 @@ pub const KIND: Kind = Kind {
         only: &[("deliveryMode", "2"), ("autoCreateRoutingKey", "false")],
         differences: "walpost holds an event that no queue is bound for, which Debezium Server drops. It keeps the \
                       order of each key, but not the order across keys. It adds message_id and walpost- headers, and \
-                      sends a tombstone as an empty body. See docs/rabbitmq.md.",
+                      sends a tombstone as an empty body. See `walpost man --read rabbitmq`.",
     },
     #[cfg(feature = "transport")]
     build: Some(transport::build),

@@ -22,7 +22,7 @@ pub const KIND: Kind = Kind {
         only: &[("message.format", "extended")],
         differences: "walpost writes the fields id, topic, key, value and header:NAME, whereas Debezium Server by \
                       default writes one field whose name is the key. A null key or value has no field. walpost waits \
-                      for fsync, and keeps the order of each key, but not the order across keys. See docs/redis.md.",
+                      for fsync, and keeps the order of each key, but not the order across keys. See `walpost man --read redis`.",
     },
     #[cfg(feature = "transport")]
     build: Some(transport::build),

@@ -11,6 +11,7 @@ use walpost_core::table::TableName;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_events::internal::Matches;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::failover::{self, Failover};
 use walpost_postgres::admin::inspect::{self, Inspection, Publication};
 use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::client::sql;
@@ -47,6 +48,8 @@ const SAMPLED_PAGES: u32 = 1000;
 pub(crate) struct Context {
     pub(crate) configured: Settings,
     pub(crate) user: User,
+    /// Whether the user has also asked for advice that does not apply today.
+    pub(crate) is_verbose: bool,
     /// The findings of an earlier run. If it is set, a pattern stands only for the tables that they name.
     pub(crate) rechecked: Option<Vec<Finding>>,
     /// The redaction rules of each outbox, which `configured` lacks for some users.
@@ -57,6 +60,7 @@ pub(crate) struct Context {
     publications: OnceCell<Vec<Publication>>,
     inspection: OnceCell<Inspection>,
     position: OnceCell<Position>,
+    failover: OnceCell<Failover>,
     dlq: OnceCell<DlqStatus>,
     waiting_rows: OnceCell<Vec<WaitingRows>>,
     inspected: OnceCell<Inspected>,
@@ -84,6 +88,7 @@ impl Context {
         Self {
             configured: if routes_only { settings.without_transforms() } else { settings.clone() },
             user,
+            is_verbose: false,
             rechecked: None,
             redactions: settings.redaction_matches(),
             sql: OnceCell::new(),
@@ -92,6 +97,7 @@ impl Context {
             publications: OnceCell::new(),
             inspection: OnceCell::new(),
             position: OnceCell::new(),
+            failover: OnceCell::new(),
             dlq: OnceCell::new(),
             waiting_rows: OnceCell::new(),
             inspected: OnceCell::new(),
@@ -182,6 +188,11 @@ impl Context {
     pub(crate) async fn dlq(&self) -> Result<&DlqStatus, PostgresError> {
         let sql = self.sql().await?;
         Ok(self.dlq.get_or_init(|| DlqStatus::read(sql, &self.configured)).await)
+    }
+
+    pub(super) async fn failover(&self) -> Result<&Failover, PostgresError> {
+        let sql = self.sql().await?;
+        self.failover.get_or_try_init(|| failover::look(sql, self.configured.slot())).await
     }
 
     /// Returns the settings of poll mode. Only the checks of that mode may call it.

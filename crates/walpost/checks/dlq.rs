@@ -19,6 +19,7 @@ use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::operations::orphaned_dlq;
+use crate::output::counted;
 
 /// How long to wait for the brokers.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -106,9 +107,9 @@ pub(super) async fn health(context: &Context) -> Checked {
 
 fn flood_finding(summary: &Summary, limit: u64) -> Option<Finding> {
     let message = format!(
-        "the stream will pause at the next row that cannot be published: {} dead letters have failed, and \
+        "the DLQ is full, so any further event that fails stops delivery: it holds {}, and \
          dead_letter.flood_limit is {limit}",
-        summary.roots
+        counted(summary.roots.unsigned_abs(), "failed event")
     );
     let remedy =
         Hint::new("replay or drop them, or raise dead_letter.flood_limit; to list them, run: ").walpost("dlq list");

@@ -22,7 +22,7 @@ const MAX_CAUSES: usize = 3;
 /// The time that a standby may need to restart. A shorter disconnection is not reported.
 const MAX_STANDBY_RESTART: Duration = Duration::from_secs(30);
 
-const SEE_MANUAL: &str = "see docs/failover.md";
+const SEE_MANUAL: &str = "see `walpost man --read failover`";
 
 /// Reports what would keep the relay from filling a gap by itself.
 pub(super) async fn automatic_fill(context: &Context) -> Checked {
@@ -93,9 +93,14 @@ pub(super) async fn standby_slots(context: &Context) -> Checked {
     Ok(findings)
 }
 
-/// Returns one note for each different outcome.
+/// Returns one note for each different outcome, unless nothing suggests that a failover can happen.
 pub(super) async fn forecast(context: &Context) -> Checked {
     if context.inspection().await?.slot.is_none() {
+        return Ok(Vec::new());
+    }
+    let source = context.configured.source();
+    let is_prepared = source.is_for_standbys() || source.fills_lost_slot() || source.connection().endpoints().len() > 1;
+    if !is_prepared && !context.is_verbose && context.failover().await?.standbys == 0 {
         return Ok(Vec::new());
     }
     let notes = try_forecast(context).await;
@@ -172,7 +177,7 @@ async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Resu
         }
         SlotCopy::Pending => "its copy of the slot becomes ready once the relay has published some events",
         SlotCopy::None if context.configured.source().is_for_standbys() => {
-            "check sync_replication_slots and the log of that standby, as in docs/failover.md"
+            "check sync_replication_slots and the log of that standby, as in `walpost man --read failover`"
         }
         SlotCopy::None => SEE_MANUAL,
     };

@@ -49,7 +49,7 @@ pub(super) fn limits(observer: &Observer, settings: &Settings, lacks_health: boo
 /// Returns the error for an observer that may not read something that the relay's health depends on.
 pub(crate) fn blind(observer: &Observer, hidden: &str) -> Finding {
     let message = format!("it cannot read {hidden}, so walpost cannot tell whether events were lost or are stuck");
-    let hint = "make the grants of \"A role for on-call\" in docs/security.md, or use the relay's role";
+    let hint = "make the grants in `walpost man --read security#a-role-for-on-call`, or use the relay's role";
     Finding::error(codes::STATUS_LIMITED, subject(observer), message, hint)
 }
 

@@ -17,6 +17,7 @@ use walpost_postgres::poll::internal::{self, StuckRow, records_settings, stuck_r
 use super::{Checked, Context, User};
 use crate::operations::observed::{self, Counters};
 use crate::operations::polled::{self, Polled};
+use crate::operations::profile::Profile;
 use crate::operations::schema_check::local_time;
 use crate::operations::trial::statuses;
 use crate::output::counted;
@@ -73,7 +74,14 @@ pub(super) async fn instances(context: &Context) -> Checked {
         );
     }
     let differences = polled.differences(sql, &table).await?.into_iter().map(|(_, finding)| finding);
-    findings.extend(differences.max_by_key(|finding| finding.severity));
+    let mut difference = differences.max_by_key(|finding| finding.severity);
+    if difference.is_some()
+        && context.user != User::Start
+        && context.summary().await?.is_some_and(|summary| summary.instances.len() == 1)
+    {
+        difference = difference.map(Profile::for_command);
+    }
+    findings.extend(difference);
     Ok(findings)
 }
 
@@ -86,8 +94,10 @@ pub(super) async fn unused_slot(context: &Context) -> Checked {
         return Ok(Vec::new());
     }
     let message = format!("poll mode does not read the slot {slot}, which retains WAL");
-    let remedy = Hint::new("if WAL mode left it behind, follow \"Switching modes\" in docs/polling.md up to: ")
-        .sql(format!("SELECT pg_drop_replication_slot({})", quote_literal(slot.as_str())));
+    let remedy = Hint::new(
+        "if WAL mode left it behind, follow the steps in `walpost man --read polling#switching-modes` up to: ",
+    )
+    .sql(format!("SELECT pg_drop_replication_slot({})", quote_literal(slot.as_str())));
     Ok(vec![Finding::warning(codes::POLL_SLOT_UNUSED, "source.slot", message, remedy)])
 }
 
@@ -155,11 +165,11 @@ pub(super) async fn retrying_rows(context: &Context) -> Checked {
     let summary = if context.user == User::Start { None } else { context.summary().await? };
     let rows = match summary.map(|summary| summary.retrying) {
         Some(0) => return Ok(Vec::new()),
-        Some(count) => counted(count, "row"),
-        None if reason.is_some() => "some rows".to_owned(),
+        Some(count) => counted(count, "event"),
+        None if reason.is_some() => "some events".to_owned(),
         None => return Ok(Vec::new()),
     };
-    let message = format!("the relay cannot publish {rows} yet");
+    let message = format!("the relay is retrying {rows}");
     let finding = Finding::error(codes::POLL_ROWS_RETRYING, subject(context.polled()?), message, list_hint());
     Ok(vec![match reason {
         Some(reason) => closed_route::explain(finding, &reason),
@@ -177,11 +187,14 @@ pub(super) async fn progress(context: &Context) -> Checked {
     let mut findings = Vec::new();
     let failed = summary.dead + summary.retrying;
     if summary.parked > 0 || (failed > 0 && polled::keeps_order(polled.options)) {
+        let blockers = match (summary.dead, summary.retrying) {
+            (0, retrying) => counted(retrying, "retrying event"),
+            (dead, 0) => counted(dead, "failed event"),
+            (dead, retrying) => format!("{dead} failed and {retrying} retrying events"),
+        };
         let message = match summary.parked {
-            0 => format!("later events with the key of a dead or retrying row would wait (failed: {failed})"),
-            parked => format!(
-                "dead or retrying rows block the later events of their keys (failed: {failed}, parked: {parked})"
-            ),
+            0 => format!("later events with the same key would wait behind {blockers}"),
+            parked => format!("{} parked behind {blockers} with the same key", counted(parked, "event")),
         };
         let severity = if summary.parked > 0 { Severity::Error } else { Severity::Warning };
         findings.push(Finding::new(severity, codes::POLL_KEYS_BLOCKED, subject(polled), message, list_hint()));
@@ -216,7 +229,7 @@ fn round_time(limit: RateLimit) -> Duration {
 }
 
 fn list_hint() -> Hint {
-    Hint::new("to see the rows, run: ").walpost("dlq list")
+    Hint::new("to see the events, run: ").walpost("dlq list")
 }
 
 fn subject(polled: Polled<'_>) -> String {

@@ -5,6 +5,7 @@ use walpost_postgres::internal::objects::{Object, RelayTable};
 use walpost_postgres::internal::setup::{ambiguous_enqueue, broken_enqueue};
 
 use super::{Checked, Context};
+use crate::operations::profile::Profile;
 use crate::operations::rows::origin;
 use crate::operations::{backfill, destination, support, switch, wanted};
 
@@ -34,7 +35,8 @@ pub(super) async fn changes(context: &Context) -> Checked {
 
 /// Reports that the instance which reads the slot has another configuration.
 pub(super) async fn active_instance(context: &Context) -> Checked {
-    Ok(Vec::from_iter(switch::active_instance(context.sql().await?, &context.configured).await?))
+    let difference = switch::active_instance(context.sql().await?, &context.configured).await?;
+    Ok(Vec::from_iter(difference.map(Profile::for_command)))
 }
 
 /// Without a slot or without leases, other checks already ask for `walpost init`.

@@ -98,7 +98,7 @@ pub(super) async fn health(context: &Context) -> Checked {
     }
     findings.extend(Assessment::of_slot(context.configured.guard(), usage).and_then(|assessment| assessment.error()));
     let Some(slot) = &usage.slot else { return Ok(findings) };
-    let remedy = "see \"WAL grows\" in docs/runbook.md";
+    let remedy = "see `walpost man --read runbook#wal-grows`";
     let left = slot.safe_bytes.map(|safe| u64::try_from(safe).unwrap_or_default());
     if slot.wal_status.as_deref() == Some("unreserved") {
         let message = "the slot is about to be invalidated: PostgreSQL may remove WAL that the slot needs at the \

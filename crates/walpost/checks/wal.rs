@@ -1,10 +1,10 @@
 //! Checks the server, the publications and the outbox tables of WAL mode.
 
 use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::{Finding, Severity};
+use walpost_core::internal::{Finding, Hint, Severity};
 use walpost_core::router::Input;
 use walpost_postgres::admin::repair::{self, TracksCommits};
-use walpost_postgres::admin::{failover, inspect, patroni};
+use walpost_postgres::admin::{inspect, patroni};
 use walpost_postgres::internal::preflight;
 
 use super::{Checked, Context, User, is_error};
@@ -103,7 +103,13 @@ pub(super) async fn schemas(context: &Context) -> Checked {
 pub(super) async fn standbys(context: &Context) -> Checked {
     let sql = context.sql().await?;
     let source = context.configured.source();
-    let mut findings = preflight::failover(&failover::look(sql, source.slot()).await?, source.is_for_standbys());
+    let mut findings = preflight::failover(context.failover().await?, source.is_for_standbys());
+    if source.fills_lost_slot() {
+        for note in findings.iter_mut().filter(|finding| finding.code == codes::SLOT_NOT_ON_STANDBYS) {
+            let keep = Hint::new("to keep the slot instead, set source.failover = true and run: ").walpost("init");
+            note.hint = Hint::new("the relay then fills the gap by itself").also(keep);
+        }
+    }
     findings.extend(preflight::synchronous_name(sql).await?);
     if patroni::is_present(sql).await? {
         findings.push(preflight::patroni(source.slot()));

@@ -68,7 +68,7 @@ pub(super) struct Reconcile {
     until: Option<Timestamp>,
     /// Compare the rows that may have missed the stream, instead of a period
     ///
-    /// This needs no time column. If all have arrived, the report about the gap ends. See docs/outboxes.md#skipped-rows.
+    /// This needs no time column. If all have arrived, the report about the gap ends. See `walpost man --read outboxes#skipped-rows`.
     #[arg(long, conflicts_with_all = ["since", "until"])]
     gap: bool,
     /// The timestamp column that gives a row's age [default: outbox.time_column]

@@ -63,7 +63,7 @@ pub(super) enum Command {
     ///
     /// Covers sent and dropped dead letters too. Open ones are dropped first, so they are never published; that needs a
     /// running relay. Exits with 12 if any remain. In poll mode, it deletes the key's dead, retrying and parked rows.
-    /// Without --yes, the command only shows a preview. See docs/personal-data.md.
+    /// Without --yes, the command only shows a preview. See `walpost man --read personal-data`.
     #[command(after_long_help = "Example:\n  walpost dlq erase --key customer-1017 --yes")]
     Erase(erase::Erase),
 }

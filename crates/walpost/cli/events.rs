@@ -103,7 +103,7 @@ pub(super) struct Replay {
     outbox: Option<super::dlq::Outbox>,
     /// Select the rows that may have missed the stream, and the later ones of their keys
     ///
-    /// This needs no time column, and ends the report about the gap. See docs/outboxes.md#skipped-rows.
+    /// This needs no time column, and ends the report about the gap. See `walpost man --read outboxes#skipped-rows`.
     #[arg(long, conflicts_with_all = ["since", "until", "archive", "resume"])]
     gap: bool,
     /// Send the events to this topic instead of their own
@@ -194,11 +194,14 @@ pub(super) struct Explain {
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
+    /// Print every event of a key, instead of about twenty; --json always does
+    #[arg(long)]
+    all: bool,
 }
 
 impl Explain {
     pub(super) fn into_options(self) -> (ConfigFile, commands::Explain) {
-        (self.config, commands::Explain { ids: self.id, keys: self.key, is_json: self.json })
+        (self.config, commands::Explain { ids: self.id, keys: self.key, is_json: self.json, has_all: self.all })
     }
 }
 

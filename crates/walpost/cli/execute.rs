@@ -8,7 +8,6 @@ use walpost_core::internal::{Diagnostic, Finding, codes, leading_code};
 
 use super::ConfigFile;
 use crate::commands::Outcome;
-use crate::config::raw::LogFormat;
 use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::operations::trial;
@@ -103,7 +102,7 @@ where
     }
     log::start(settings.log());
     // A person at a terminal sees errors laid out as in other commands. Log collectors get one line per event.
-    let is_interactive = io::stderr().is_terminal() && settings.log().format() == LogFormat::Text;
+    let is_interactive = settings.log().is_brief(io::stderr().is_terminal());
     findings::keep_conditions(warnings.iter().map(|warning| log_warning(&config.path, warning)).collect());
     block_on(command(settings)).unwrap_or_else(|error| {
         if is_interactive {

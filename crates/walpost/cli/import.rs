@@ -25,7 +25,7 @@ pub(super) enum Import {
     /// variables of the worker or of Debezium Server.
     ///
     /// With --checkpoint or --offsets, the command also takes over the stopped connector's position, and creates the
-    /// same objects as `walpost init`. docs/handover.md describes the whole migration and how to roll it back.
+    /// same objects as `walpost init`. `walpost man --read handover` describes the whole migration and how to roll it back.
     #[command(
         after_long_help = "Examples:\n  walpost import debezium orders.json connect-distributed.properties > walpost.toml\n  \
                       walpost import debezium connectors.json worker.properties -o /etc/walpost\n  \

@@ -1,13 +1,15 @@
 //! `walpost check`: reports every problem that would stop the relay from running, without changing anything.
 
 use walpost_core::diagnostics::finding::Severity;
+use walpost_core::internal::Finding;
 use walpost_core::internal::codes::{self, Code};
 
-use super::{Outcome, counted, effects};
+use super::{Outcome, counted};
 use crate::checks::{self, Context, Server, User};
 use crate::config::Settings;
 use crate::exit::Exit;
-use crate::output;
+use crate::output::{self, Problem};
+use crate::report::problems::{self, Detail};
 use crate::telemetry::findings::severity_name;
 
 /// The notes that only confirm a part.
@@ -19,7 +21,12 @@ const CONFIRMATIONS: [Code; 4] =
 /// # Errors
 /// None at present: every failure is reported as a finding.
 pub async fn check(settings: Settings) -> Outcome {
-    let context = Context::new(&settings, User::Check);
+    check_with(settings, Detail::Short).await
+}
+
+pub(crate) async fn check_with(settings: Settings, detail: Detail) -> Outcome {
+    let mut context = Context::new(&settings, User::Check);
+    context.is_verbose = detail == Detail::Full;
     let mut findings = Vec::new();
     for server in Server::ALL {
         let found = checks::run(&context, server).await.into_findings();
@@ -39,19 +46,15 @@ pub async fn check(settings: Settings) -> Outcome {
             (Server::Broker, _) if found.is_empty() => report!("ok: destination {}", settings.sink_place()),
             _ => {}
         }
-        for finding in found {
-            match CONFIRMATIONS.contains(&finding.code) {
-                true => output::report_finding("ok", &finding),
-                false => findings.push(finding),
-            }
-        }
+        let (confirmations, others): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|finding| CONFIRMATIONS.contains(&finding.code));
+        print(&confirmations, Severity::Note, "ok", detail);
+        findings.extend(others);
     }
     for severity in [Severity::Error, Severity::Warning, Severity::Note] {
-        for problem in effects::laid_out(&Vec::from_iter(&findings), severity, 0, severity_name(severity)) {
-            output::report_problem(&problem);
-        }
+        print(&findings, severity, severity_name(severity), detail);
     }
-    let count = |severity| effects::count(&Vec::from_iter(&findings), severity);
+    let count = |severity| problems::count(&findings, severity);
     let name = settings.name();
     match (count(Severity::Error), count(Severity::Warning)) {
         (0, 0) => report!("check passed: relay {name:?} is ready to run"),
@@ -64,4 +67,10 @@ pub async fn check(settings: Settings) -> Outcome {
         }
     }
     Ok(Exit::Success)
+}
+
+fn print(findings: &[Finding], severity: Severity, label: &str, detail: Detail) {
+    for problem in problems::arrange(findings, severity, detail) {
+        output::report_problem(&Problem::of_lines(0, &problem.lines(label, "check")));
+    }
 }

@@ -125,7 +125,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     };
     output::bytes(draft.text().as_bytes());
     if let Some(library) = library {
-        complain!("note: {} is the outbox of {}; see docs/libraries.md", facts.name, library.name);
+        complain!("note: {} is the outbox of {}; see `walpost man --read libraries`", facts.name, library.name);
     }
     if let Some(message) = outbox.ignored_meaning(&request) {
         output::warning(
@@ -178,7 +178,7 @@ fn refusal(library: &Library, is_polling: bool) -> Option<String> {
     if let Some(reason) = &library.refusal {
         return Some(format!(
             "belongs to {name} and holds no events that walpost can publish: {reason}; write your events to a separate \
-             outbox table, as docs/tutorial.md shows"
+             outbox table, as `walpost man --read tutorial` shows"
         ));
     }
     let reason = library.poll_refusal.as_ref().filter(|_| is_polling)?;

@@ -61,6 +61,6 @@ fn only_outbox<'a>(settings: &'a Settings, wanted: &Wanted) -> Result<&'a Outbox
     }
     let refusal = Diagnostic::new(codes::USAGE, "the short migration cannot set up this relay")
         .cause("it is for one table in one publication, without partitions, walpost.enqueue or JSON fields")
-        .hint(Hint::new("omit --short for the long form, which docs/migrations.md describes"));
+        .hint(Hint::new("omit --short for the long form, which `walpost man --read migrations` describes"));
     Err(CommandError::because(Exit::Usage, refusal))
 }

@@ -7,6 +7,7 @@ mod audit;
 pub(crate) mod erase;
 mod json;
 mod masking;
+mod parked;
 mod poll;
 mod queue;
 mod show;
@@ -165,9 +166,10 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
     let limit = filter.limit.unwrap_or(u32::MAX);
     let (mut remaining, mut after_id, mut table) = (limit, -1, table::EntryTable::new());
     let mut has_deferred = false;
+    let mut heads = parked::Heads::default();
     while remaining > 0 {
         let page = Filter { limit: Some(remaining.min(PAGE)), ..filter.clone() };
-        let listed = admin.list(&page, after_id).await?;
+        let mut listed = admin.list(&page, after_id).await?;
         let Some(last) = listed.last() else { break };
         after_id = last.id;
         has_deferred |= listed.iter().any(|entry| entry.reason.as_deref().is_some_and(deferral::is_deferred));
@@ -175,6 +177,9 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
         if is_json {
             listed.iter().for_each(|entry| say!("{}", json::line(&json::Entry::new(entry))));
         } else {
+            for entry in &mut listed {
+                heads.explain(admin, entry).await?;
+            }
             table.lines(&listed).iter().for_each(|line| say!("{line}"));
         }
     }
@@ -246,6 +251,8 @@ async fn show(
     }
     match form {
         DlqFormat::Text => {
+            let mut listed = listed;
+            parked::Heads::default().explain(admin, &mut listed).await?;
             for line in show::lines(&listed, &entry) {
                 output::report(line);
             }

@@ -1,13 +1,16 @@
 //! `walpost explain`: says what became of an event, or of the events of a key.
 
 mod answer;
+mod busy_key;
 mod queue;
+mod resends;
 mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use answer::Answer;
 use queue::{Entry, Queue};
+use resends::Resends;
 use search::{Search, note_scans};
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::internal::rows::{Reason, State};
@@ -38,7 +41,7 @@ use crate::operations::{
 use crate::{output, progress};
 
 const DELETE_DOES_NOT_WITHDRAW: &str =
-    "a deleted row is still published from the WAL, unless you withdraw it (see docs/changes.md)";
+    "a deleted row is still published from the WAL, unless you withdraw it (see `walpost man --read changes`)";
 
 const WHAT_A_BACKFILL_PROVES: &str =
     "the backfill may send it, but older rows count as published only after a complete backfill without `where`";
@@ -52,6 +55,8 @@ pub(crate) struct Explain {
     pub(crate) ids: Vec<String>,
     pub(crate) keys: Vec<String>,
     pub(crate) is_json: bool,
+    /// Whether the text has every event of a busy key.
+    pub(crate) has_all: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -175,17 +180,25 @@ async fn run(configured: &Settings, settings: &Settings, options: &Explain) -> R
         let rows = explainer.rows(&mut reader, &states, sought, notes_scans).await?;
         found.push((sought, rows));
     }
-    let ((), dlq) = tokio::join!(reader.close(), states.read_dead_letters());
+    let resends = Resends::after(sql, settings, found.iter().flat_map(|(_, rows)| rows), options.is_json);
+    let ((), dlq, resends) = tokio::join!(reader.close(), states.read_dead_letters(), resends);
     let mut queue = Queue::open(sql, settings, dlq?).await?;
     let mut of_tables = Vec::new();
     for table in &tables {
         of_tables.push(states.of_table(&table.readable.table).await?);
     }
+    let resends = resends?;
     for (sought, rows) in found {
-        for answer in explainer.answers(&mut queue, &of_tables, sought, &rows).await? {
+        let mut answers = explainer.answers(&mut queue, &of_tables, sought, &rows).await?;
+        let omitted = if options.is_json || options.has_all { None } else { busy_key::shorten(&mut answers) };
+        for answer in &answers {
             answer.print(options.is_json);
         }
+        if let Some(omitted) = omitted {
+            report!("note: {omitted}");
+        }
     }
+    resends.print();
     Ok(())
 }
 

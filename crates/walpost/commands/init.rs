@@ -21,6 +21,7 @@ use crate::operations::polled::{Polled, refuse_errors};
 use crate::operations::setup::{Preparation, create_dlq_topic, needs_repair, older_rows, refuse_foreign_code};
 use crate::operations::wanted::Extras;
 use crate::output;
+use crate::report::problems;
 
 /// The options of `walpost init`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,9 +86,7 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
         return Ok(Exit::Success);
     }
     preparation.check_privileges()?;
-    for finding in &adoptions {
-        output::report_finding("warning", finding);
-    }
+    problems::print(&adoptions, "warning", output::report_problem);
     announce(&preparation.plan);
     if let Some(created) = create_dlq_topic(settings).await? {
         report!("{created}");
@@ -126,9 +125,7 @@ fn announce(plan: &setup::Plan) {
             output::report(hint.text("run: ").sql(format!("{sql};")));
         }
     }
-    for finding in &plan.findings {
-        output::report_finding("note", finding);
-    }
+    problems::print(&plan.findings, "note", output::report_problem);
 }
 
 /// Says who can read the relay's tables, tries the existing rows, and names the next step.
@@ -141,13 +138,16 @@ async fn finish(settings: &Settings) -> Result<(), SetupError> {
     warnings.extend(checks::exposed_outboxes(&context).await?);
     warnings.extend(checks::shared_ids(&context).await?);
     warnings.extend(checks::marker_indexes(&context).await?);
-    for finding in warnings.iter().chain(&context.trial().await.findings) {
+    let mut notes = Vec::new();
+    for finding in &context.trial().await.findings {
         match finding.severity {
             Severity::Note if finding.code == codes::ROWS_NOT_TRIED => {}
-            Severity::Note => output::report_finding("note", finding),
-            Severity::Warning | Severity::Error => output::report_finding("warning", finding),
+            Severity::Note => notes.push(finding.clone()),
+            Severity::Warning | Severity::Error => warnings.push(finding.clone()),
         }
     }
+    problems::print(&warnings, "warning", output::report_problem);
+    problems::print(&notes, "note", output::report_problem);
     output::report(Hint::new("Next: ").walpost("run"));
     Ok(())
 }

@@ -8,6 +8,7 @@ use clap_complete::Shell;
 
 use crate::commands::Outcome;
 use crate::exit::{CommandError, Exit};
+use crate::manual;
 
 /// Returns the completion script for a shell.
 #[must_use]
@@ -25,6 +26,14 @@ pub fn man(command: Command, directory: &Path) -> Outcome {
     let examples = command.get_after_long_help().map(ToString::to_string).unwrap_or_default();
     let command = command.after_long_help(format!("{examples}\n\n{}", Exit::table()));
     clap_mangen::generate_to(command, directory).map_err(|cause| write_error(directory, &cause))?;
+    Ok(Exit::Success)
+}
+
+/// Prints a page of the manual or one of its sections, or the index.
+pub(crate) fn read_manual(reference: Option<&str>) -> Outcome {
+    let text =
+        manual::read(reference.unwrap_or(manual::INDEX)).map_err(|error| CommandError::because(Exit::Usage, error))?;
+    say!("{}", text.trim_end());
     Ok(Exit::Success)
 }
 

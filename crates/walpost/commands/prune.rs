@@ -27,6 +27,7 @@ use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Tar
 use crate::operations::schema_check::local_time;
 use crate::operations::{long_reads, orphaned_dlq, slot_copy, updates};
 use crate::progress;
+use crate::report::problems;
 
 /// How long to wait for a transaction that keeps a partition or a batch.
 const LOCK_WAIT: Duration = Duration::from_secs(15);
@@ -104,9 +105,7 @@ fn validate(settings: &Settings, request: Request<'_>) -> Result<(), CommandErro
 /// In the wrong time zone, rows expire hours too early or too late.
 async fn print_time_zone_warnings(settings: &Settings) -> Result<(), SetupError> {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    for finding in local_time::of_outboxes(&sql, settings).await? {
-        output::report_finding("warning", &finding);
-    }
+    problems::print(&local_time::of_outboxes(&sql, settings).await?, "warning", output::report_problem);
     Ok(())
 }
 
@@ -152,9 +151,8 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
     }
     let targets = prune::targets(&sql, settings, request, &settled).await?;
     drop(spinner);
-    for finding in [changes::findings(&sql, settings).await?, updates::findings(&sql, settings).await?].concat() {
-        output::report_finding("warning", &finding);
-    }
+    let warnings = [changes::findings(&sql, settings).await?, updates::findings(&sql, settings).await?].concat();
+    problems::print(&warnings, "warning", output::report_problem);
     // One refusal stops the command before it changes any table.
     for target in targets.into_iter().collect::<Result<Vec<_>, _>>()? {
         if is_agreed {

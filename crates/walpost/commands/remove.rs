@@ -171,8 +171,14 @@ async fn print_rest(settings: &Settings, removal: &Removal<'_>) -> Outcome {
     }
     report!("The outbox tables remain with their columns and indexes, because applications may still write to them.");
     let publications = if settings.is_polling() { &[] } else { settings.source().publications() };
-    let roles = removal.roles(&settings.outbox_names()).await?;
-    let rest = Uninstallation::plan(&Installed::read(removal.session).await?, publications, &roles);
+    let installed = Installed::read(removal.session).await?;
+    // Dropping a role drops what it owns, so the owner of an object that must stay has to stay too.
+    let roles = if Uninstallation::plan(&installed, publications, &[]).kept.is_empty() {
+        removal.roles_with_own_tables(&settings.outbox_names()).await?
+    } else {
+        removal.roles(&settings.outbox_names()).await?
+    };
+    let rest = Uninstallation::plan(&installed, publications, &roles);
     for note in &rest.kept {
         output::report_finding("note", note);
     }

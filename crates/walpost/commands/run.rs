@@ -15,6 +15,7 @@ use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::polled::{Polled, require_wal};
+use crate::report::Route;
 use crate::runtime::drain::{Drain, until_stalled};
 use crate::runtime::signals::{Stop, start_deadline, within_deadline};
 use crate::runtime::supervisor::{Supervisor, takeover};
@@ -28,7 +29,7 @@ use crate::telemetry::probe::Probe;
 use crate::telemetry::recorder::Recorder;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::traces::Exporter;
-use crate::telemetry::{server, stall};
+use crate::telemetry::{server, stall, summary};
 
 /// How long to wait for the sink to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -120,6 +121,7 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
 
     spawn_local(status.clone().beat());
     spawn_local(stall::tell(status.clone(), Limits::of(&settings)));
+    spawn_local(summary::log(status.clone()));
     status.measurements().redactions = settings.redaction_matches();
     let is_drain = matches!(end, End::Drained(_));
     let started = start_http(&settings, &status);
@@ -149,7 +151,7 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
         let outcome = poll::run(polled, (&mut sink, stop), recorder, on_first_stream).await;
         close(sink, exporter).await;
         return outcome.inspect(|_| {
-            tracing::info!(code = "stopped", "stopped; the outcomes of all rows that were read are stored");
+            tracing::info!(code = "stopped", "stopped; the next start sends no event again");
         });
     }
     let until = match end {
@@ -166,7 +168,7 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
     let (sink, outcome) = supervisor.supervise(on_first_stream).await;
     close(sink, exporter).await;
     if outcome.is_ok() {
-        tracing::info!(code = "stopped", "stopped; all received rows are published or in the DLQ, and checkpointed");
+        tracing::info!(code = "stopped", "stopped; the next start sends no event again");
     }
     outcome
 }
@@ -214,6 +216,7 @@ fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandE
         token: settings.http_token().cloned(),
         is_forwarded_from_loopback: settings.is_forwarded_from_loopback,
         is_polling: settings.is_polling(),
+        route: Some(Route::of(settings)),
         dead_letters: Some(crate::operations::dlq_listing::cache(settings)),
     };
     server::spawn_with(listener, status.clone(), about, probe, options)

@@ -4,6 +4,7 @@
 //! the report is still printed.
 
 mod delivery;
+mod details;
 mod dlq;
 mod json;
 mod poll;
@@ -28,6 +29,7 @@ use crate::checks::{self, Context, Position, Server, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::endpoint::{self, Readiness};
+use crate::report::problems::Detail;
 
 /// How long to wait for a lock before it is reported.
 const LOCK_PATIENCE: Duration = Duration::from_secs(2);
@@ -64,6 +66,10 @@ enum Source<'a> {
 /// # Errors
 /// None at present: every failure is reported as a finding.
 pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
+    status_with(settings, format, Detail::Short).await
+}
+
+pub(crate) async fn status_with(settings: Settings, format: StatusFormat, detail: Detail) -> Outcome {
     let context = Context::new(&settings, User::Status);
     let (source, relay) = tokio::join!(read_source(&context), endpoint::query(&settings));
     let mut status = Status { source: None, relay, delivery: None, problems: Problems::default(), deferred: 0 };
@@ -77,7 +83,7 @@ pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
     status.problems.add_relay(&status.relay, context.observer().is_none());
     status.add_delivery(&context).await;
     match format {
-        StatusFormat::Table => report::table(&settings, &status),
+        StatusFormat::Table => report::print(&settings, &status, detail),
         StatusFormat::Json => json::print(&settings, &status),
     }
     Ok(if status.problems.is_healthy() { Exit::Success } else { Exit::Unwell })

@@ -12,6 +12,7 @@ use crate::exit::{CommandError, Exit};
 use crate::operations::delivery::{OpenDeadLetters, Unsettled, Watch, no_relay};
 use crate::operations::polled::refuse_errors;
 use crate::output;
+use crate::report::problems;
 use crate::telemetry::closed_route;
 
 use crate::operations::error::SetupError;
@@ -42,7 +43,7 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
         return Err(CommandError::because(Exit::Findings, failure.hint(hint)));
     }
     if !is_settled {
-        let what = format!("some events are not settled after {} s", limit.as_secs_f64());
+        let what = format!("some events are still waiting after {} s", limit.as_secs_f64());
         let unsettled = Finding::error(codes::EVENTS_UNSETTLED, "", what, "");
         let closed = timeout(DEAD_LETTER_LIMIT, waiter.closed_route()).await.ok().flatten();
         let failure = if let Some(closed) = closed {
@@ -59,7 +60,7 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
         };
         return Err(CommandError::of_findings(Exit::ForcedStop, vec![failure]));
     }
-    report!("all earlier events are settled");
+    report!("no earlier event is waiting");
     Ok(Exit::Success)
 }
 
@@ -141,8 +142,9 @@ impl Waiter {
         let (started, warnings) =
             tokio::join!(start_watching(watch, settings), checks::refuse_skipped_events(settings, User::Wait));
         started?;
-        for warning in warnings?.iter().filter(|_| !self.is_verified) {
-            output::warning(&warning.clone().into());
+        let warnings = warnings?;
+        if !self.is_verified {
+            problems::print(&warnings, "warning", output::error_problem);
         }
         Ok(())
     }

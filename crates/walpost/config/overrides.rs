@@ -97,7 +97,7 @@ impl Overrides {
                 overrides.names.push(name);
             } else {
                 let reason = "[config_unknown_key] this variable names no section, so walpost ignores it; see \
-                              docs/configuration.md for the names";
+                              `walpost man --read configuration` for the names";
                 overrides.ignored.push(Finding { key: name, place: None, reason: reason.to_owned() });
             }
         }

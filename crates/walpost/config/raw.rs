@@ -111,6 +111,7 @@ use poll::{Layout, Mode, Poll};
 pub(super) use protection::{Guard, Limits};
 use retention::{Reconcile, Retention};
 pub use telemetry::LogFormat;
+pub(crate) use telemetry::LogStyle;
 pub(super) use telemetry::{Http, Log};
 
 section! {

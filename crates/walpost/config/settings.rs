@@ -513,6 +513,7 @@ impl Http {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Log {
     format: LogFormat,
+    style: super::raw::LogStyle,
     filter: String,
     has_event_keys: bool,
 }
@@ -520,6 +521,13 @@ pub struct Log {
 impl Log {
     pub(crate) fn has_event_keys(&self) -> bool {
         self.has_event_keys
+    }
+
+    /// Returns whether the log is for people.
+    pub(crate) fn is_brief(&self, is_terminal: bool) -> bool {
+        use super::raw::LogStyle;
+        let is_chosen = self.style == LogStyle::Brief || (self.style == LogStyle::Auto && is_terminal);
+        self.format == LogFormat::Text && is_chosen
     }
 
     /// Returns the format of log lines.

@@ -232,8 +232,8 @@ impl Unsettled {
 impl fmt::Display for Unsettled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Event { commit_lsn, age, .. } => {
-                write!(f, "the oldest unsettled event was committed {} s ago, at {commit_lsn}", age.as_secs())
+            Self::Event { age, .. } => {
+                write!(f, "the oldest pending event was committed {} s ago", age.as_secs())
             }
             Self::Row(id) => write!(f, "row {id} is not published yet"),
             Self::Backfill => f.write_str("a backfill has not finished"),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
+use walpost_core::internal::rows::Reason;
 use walpost_postgres::poll::Blocking;
 
 use crate::backends::dlq_admin::AnyDlqAdmin;
@@ -11,6 +12,7 @@ use crate::config::settings::DlqStoreKind;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
+use crate::operations::rows::dead_letters::{name_of, reason_of, reason_of_polled};
 use crate::telemetry::page::dead_letters::ListingCache;
 use crate::telemetry::page::report::{FailedRow, Listing, shortened};
 
@@ -57,7 +59,13 @@ async fn query(settings: &Settings) -> Result<Listing, SetupError> {
         return Ok(Listing { rows: rows.into_iter().map(from_outbox).collect(), error: None });
     }
     let admin = AnyDlqAdmin::open(settings).await.map_err(SetupError::Letters)?;
-    let rows = admin.list(&filter, -1).await.map_err(SetupError::Letters)?;
+    let mut rows = admin.list(&filter, -1).await.map_err(SetupError::Letters)?;
+    // Many deferred rows must not hide a failed one.
+    if rows.iter().any(|entry| reason_of(entry) == Reason::Deferred) {
+        let after = rows.last().map_or(-1, |entry| entry.id);
+        let rejected = Filter { causes: vec![CauseKind::Row], ..filter };
+        rows.extend(admin.list(&rejected, after).await.map_err(SetupError::Letters)?);
+    }
     let error = admin.warnings().first().map(|warning| shortened(warning));
     Ok(Listing { rows: rows.into_iter().map(from_store).collect(), error })
 }
@@ -65,6 +73,8 @@ async fn query(settings: &Settings) -> Result<Listing, SetupError> {
 fn from_store(entry: Listed) -> FailedRow {
     FailedRow {
         id: entry.id,
+        state_name: name_of(&entry).to_string(),
+        leaves_by_itself: reason_of(&entry) == Reason::Deferred,
         state: entry.state,
         age_seconds: Some(entry.age.as_secs()),
         destination: entry.topic.or(entry.route).as_deref().map(shortened),
@@ -76,6 +86,8 @@ fn from_store(entry: Listed) -> FailedRow {
 fn from_outbox(row: Blocking) -> FailedRow {
     FailedRow {
         id: row.id,
+        state_name: reason_of_polled(&row).name().to_string(),
+        leaves_by_itself: reason_of_polled(&row) == Reason::Retrying,
         state: row.state,
         age_seconds: row.age.map(|age| age.as_secs()),
         destination: row.route.as_deref().map(shortened),

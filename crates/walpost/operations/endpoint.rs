@@ -13,6 +13,7 @@ use walpost_http::{Client, Error, Limits, Request, Response, TlsFiles, Uri};
 
 use crate::config::Settings;
 use crate::config::settings::HttpToken;
+use crate::report::Events;
 use crate::telemetry::findings::{Detail, List};
 
 /// How long to wait for the response.
@@ -75,25 +76,21 @@ impl Readiness {
         Duration::try_from_secs_f64(response["oldest_pending_seconds"].as_f64()?).ok()
     }
 
-    /// Returns whether the relay has responded that no event waits in its stream.
-    pub(crate) fn is_idle(&self) -> bool {
-        let Self::Responded { response, .. } = self else { return false };
-        response["pending_events"].as_f64().is_some_and(|count| count < 1.0)
-    }
-
-    /// Says how many events wait, and for how long.
-    pub(crate) fn backlog(&self) -> Option<String> {
-        let Self::Responded { response, .. } = self else { return None };
+    /// Returns what the relay says about the events in its stream.
+    pub(crate) fn events(&self) -> Events {
+        let Self::Responded { response, .. } = self else { return Events::default() };
         // A relay without a connection does not know what is waiting.
         if self.reasons().iter().any(|reason| reason.code == codes::RECONNECTING) {
-            return None;
+            return Events::default();
         }
-        let count = response["pending_events"].as_f64()?;
-        let seconds = response["oldest_pending_seconds"].as_f64()?;
-        Some(match count < 1.0 {
-            true => "no event is waiting in the stream".to_owned(),
-            false => format!("about {count:.0} pending, the oldest for {seconds:.0} s"),
-        })
+        Events {
+            per_second: response["events_per_second"].as_f64(),
+            pending: response["pending_events"].as_f64().map(Events::count),
+            is_estimate: true,
+            oldest: self.oldest_pending(),
+            is_paused: response["circuit_breaker"].as_str().is_some_and(|state| state != "closed"),
+            ..Events::default()
+        }
     }
 
     /// Returns the entries of one list of `/readyz`.

@@ -86,6 +86,16 @@ impl Profile {
         Some(Finding::error(codes::ANOTHER_RELAY_RUNNING, "name", message, remedy))
     }
 
+    /// Rewords the warning of [`compare`](Self::compare) for a command, whose file is not that of a second instance.
+    pub(crate) fn for_command(finding: Finding) -> Finding {
+        if finding.code != codes::INSTANCE_DIFFERS {
+            return finding;
+        }
+        let message = "the running relay has another name, destination, topic, outbox or filter than this file";
+        let hint = "the file takes effect once every instance has been restarted with it";
+        Finding::warning(codes::INSTANCE_DIFFERS, "", message, hint)
+    }
+
     /// Returns the values of a column that this filter or another relay includes. Returns `None` unless the outbox has
     /// several relays, and each has an include list for that column.
     pub(crate) fn included_by_all(others: &[String], table: &TableName, own: &internal::Filter) -> Option<Vec<String>> {

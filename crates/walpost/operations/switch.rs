@@ -201,8 +201,10 @@ async fn left_by_poll_mode(
 }
 
 fn refusal(cause: &str) -> Finding {
-    let remedy = Hint::new("follow \"Switching modes\" in docs/polling.md, or to confirm the change, run once: ")
-        .walpost("run --confirm-sink-change");
+    let remedy = Hint::new(
+        "follow the steps in `walpost man --read polling#switching-modes`, or to confirm the change, run once: ",
+    )
+    .walpost("run --confirm-sink-change");
     Finding::error(codes::MODE_CHANGE_UNCONFIRMED, "source.mode", cause, remedy)
 }
 

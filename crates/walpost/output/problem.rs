@@ -1,7 +1,34 @@
 //! Lays out a problem on labelled lines: what is wrong, each cause, and the next step.
 
+use serde::{Deserialize, Serialize};
 use walpost_core::internal::hint::Part;
 use walpost_core::internal::{Diagnostic, Hint, causes};
+
+/// One labelled line of a report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Line {
+    pub(crate) label: String,
+    pub(crate) text: Hint,
+}
+
+impl Line {
+    pub(crate) fn new(label: &str, text: impl Into<Hint>) -> Self {
+        Self { label: label.to_owned(), text: text.into() }
+    }
+
+    /// Returns the lines for what is wrong, each cause, and the next step.
+    pub(crate) fn of_problem(label: &str, diagnostic: impl Into<Diagnostic>) -> Vec<Self> {
+        let Diagnostic { code, what, cause, hint } = diagnostic.into();
+        let mut lines = vec![Self::new(label, format!("{code} {what}"))];
+        for cause in cause.iter().flat_map(|cause| causes(cause)) {
+            lines.push(Self::new("cause", cause));
+        }
+        if !hint.is_empty() {
+            lines.push(Self::new("hint", hint));
+        }
+        lines
+    }
+}
 
 /// The labelled lines of one problem. Its commands stay whole when a terminal wraps it.
 #[derive(Debug, Clone)]
@@ -13,17 +40,15 @@ pub(crate) struct Problem {
 
 impl Problem {
     pub(crate) fn new(label: &str, diagnostic: impl Into<Diagnostic>) -> Self {
-        Self::aligned(0, label, diagnostic)
+        Self::of_lines(0, &Line::of_problem(label, diagnostic))
     }
 
-    /// Like [`new`](Self::new), for a report whose values start in one column.
-    pub(crate) fn aligned(column: usize, label: &str, diagnostic: impl Into<Diagnostic>) -> Self {
-        let Diagnostic { code, what, cause, hint } = diagnostic.into();
-        let mut problem = Self { text: Hint::default(), column }.line(label, format!("{code} {what}"));
-        for cause in cause.iter().flat_map(|cause| causes(cause)) {
-            problem = problem.line("cause", cause);
+    pub(crate) fn of_lines(column: usize, lines: &[Line]) -> Self {
+        let mut problem = Self { text: Hint::default(), column };
+        for Line { label, text } in lines {
+            problem = problem.line(label, text.clone());
         }
-        if hint.is_empty() { problem } else { problem.line("hint", hint) }
+        problem
     }
 
     /// Appends a line.
@@ -37,6 +62,10 @@ impl Problem {
             text = if matches!(part, Part::Text(_)) { text.text(indented) } else { text.shell(indented) };
         }
         Self { text, column }
+    }
+
+    pub(crate) fn into_text(self) -> Hint {
+        self.text
     }
 }
 
@@ -57,7 +86,7 @@ mod tests {
     fn each_line_has_at_most_one_code() {
         let failure = Diagnostic::new(codes::ROWS_HELD, "a").cause("[sink_stalled] b: [topic_missing] c");
         let expected = "problem:  [rows_held] a\ncause:    [sink_stalled] b\ncause:    [topic_missing] c";
-        assert_eq!(Problem::aligned(10, "problem", failure).text.to_string(), expected);
+        assert_eq!(Problem::of_lines(10, &Line::of_problem("problem", failure)).text.to_string(), expected);
     }
 
     #[test]

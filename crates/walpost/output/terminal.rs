@@ -14,10 +14,16 @@ const GLUE: &str = "\u{2028}";
 const MAX_WRAPPED_BYTES: usize = 4000;
 
 /// Returns the text as this stream should show it.
-pub(super) fn laid_out(text: &Hint, stream: &Term) -> String {
+pub(crate) fn laid_out(text: &Hint, stream: &Term) -> String {
+    laid_out_after(0, text, stream)
+}
+
+/// Like [`laid_out`], for lines before which the caller puts a margin of this width.
+pub(crate) fn laid_out_after(margin: usize, text: &Hint, stream: &Term) -> String {
     if !stream.is_term() {
         return escaped(&text.to_string());
     }
+    let width = usize::from(stream.size().1).saturating_sub(margin);
     let mut lines = Vec::new();
     for line in glued(text).split('\n') {
         // Nobody needs to look up the code of a part that is fine.
@@ -26,7 +32,7 @@ pub(super) fn laid_out(text: &Hint, stream: &Term) -> String {
         let mut words = line.split_whitespace().take(2);
         let word = words.find(|word| word.ends_with(':') || *word == "Creating").unwrap_or_default();
         let label = style_of(word, line).force_styling(has_colours()).apply_to(word);
-        lines.push(wrapped(line, stream.size().1.into()).replacen(word, &label.to_string(), 1));
+        lines.push(wrapped(line, width).replacen(word, &label.to_string(), 1));
     }
     lines.join("\n")
 }
@@ -42,7 +48,7 @@ fn glued(text: &Hint) -> String {
 }
 
 /// Returns whether the user wants colours on a terminal.
-pub(crate) fn has_colours() -> bool {
+fn has_colours() -> bool {
     std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty()) && !console::is_dumb()
 }
 
@@ -51,9 +57,9 @@ fn style_of(word: &str, line: &str) -> Style {
     match word.strip_suffix(':').unwrap_or(word) {
         "status" if line.contains(" healthy") => bold.green(),
         "ok" | "Creating" | "Next" | "published" => bold.green(),
-        "error" | "problem" | "status" | "dead" => bold.red(),
-        "warning" | "pending" | "parked" | "unproven" => bold.yellow(),
-        "note" | "cause" | "hint" | "effect" => bold.cyan(),
+        "error" | "problem" | "status" | "failed" => bold.red(),
+        "warning" | "pending" | "deferred" | "retrying" | "parked" | "unproven" => bold.yellow(),
+        "note" | "cause" | "hint" | "effect" | "also" => bold.cyan(),
         _ => Style::new(),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::internal::lasting::log_finding;
 use walpost_core::internal::{Finding, Severity, codes};
@@ -16,16 +16,26 @@ use crate::checks::{self, Check, Context, Kind, Server, User};
 use crate::config::Settings;
 use crate::operations::observed::{self, Counters};
 use crate::operations::polled::Polled;
+use crate::telemetry::events;
 use crate::telemetry::findings::is_raised;
+use crate::telemetry::measurements::DeferredCount;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::upkeep::Upkeep;
 
 /// Keeps the first round from slowing down the first events.
 const FIRST_DELAY: Duration = Duration::from_millis(200);
 
-/// A round takes place after this many pauses. Between them, only the checks of health that have a finding run again.
-const PAUSES_PER_ROUND: u32 = 6;
-const PAUSE: Duration = Duration::from_secs(10);
+const ROUND_INTERVAL: Duration = Duration::from_mins(1);
+
+/// How often the relay's own counters are compared. That costs the database nothing.
+const TICK: Duration = Duration::from_millis(500);
+
+/// The shortest time between two checks of the waiting rows, and the longest while some are waiting.
+const MIN_RECHECK_INTERVAL: Duration = Duration::from_secs(4);
+const MAX_RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The instances of a rolling update differ for a while, which is only information.
+const UPDATE_TIME: Duration = Duration::from_mins(5);
 
 /// The name under which the findings about standbys are kept.
 const STANDBYS: &str = "standbys";
@@ -41,6 +51,33 @@ struct Checker {
     idle_slots: IdleSlots,
     /// Whether a lock has kept a check of the last round from finishing.
     is_blocked: bool,
+    /// The relay's counters at the last check of the waiting rows, and its time.
+    waiting: (Waiting, Instant),
+    /// When a difference between the instances was first seen, until it is logged as a warning.
+    differs_since: Option<Instant>,
+}
+
+/// What the relay itself knows about the rows that wait for their route.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Waiting {
+    /// The open entries of the DLQ, and how many of them have not failed.
+    open: u64,
+    not_failed: u64,
+    is_retrying: bool,
+}
+
+impl Waiting {
+    fn of(status: &SharedStatus) -> Self {
+        let open = status.lock().letters.as_ref().map_or(0, |dlq| dlq.open);
+        let not_failed = open.saturating_sub(status.measurements().dlq.failed);
+        let is_retrying = status.poll().is_some_and(|poll| poll.retrying_rows > Some(0));
+        Self { open, not_failed, is_retrying }
+    }
+
+    /// Failed events alone need no query, because the relay counts those itself.
+    fn needs_check(self, before: Self) -> bool {
+        self.not_failed != before.not_failed || self.is_retrying != before.is_retrying
+    }
 }
 
 pub(crate) async fn run(settings: Settings, status: SharedStatus) {
@@ -50,7 +87,10 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         standbys: Standbys::default(),
         idle_slots: IdleSlots::default(),
         is_blocked: false,
+        waiting: (Waiting::default(), Instant::now()),
+        differs_since: None,
     };
+    checker.status.measurements().dlq.checked = can_defer(&settings).then(DeferredCount::default);
     let finding = Finding::warning(codes::CHECK_FAILED, "source.url", "cannot check the database", "");
     let mut upkeep = Upkeep::of(&settings, &checker.status, finding.clone());
     let _ = timeout(FIRST_DELAY, until_awaited(&checker.status)).await;
@@ -61,13 +101,23 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
     }
     loop {
         upkeep.record(outcome.map_err(|error| chain(&error)));
-        for _ in 1..PAUSES_PER_ROUND {
-            sleep(PAUSE).await;
-            checker.recheck_health(&settings).await;
+        let next_round = Instant::now() + ROUND_INTERVAL;
+        while Instant::now() < next_round {
+            sleep(TICK).await;
+            if checker.is_recheck_due(&settings) {
+                checker.recheck_waiting_rows(&settings).await;
+            }
         }
-        sleep(PAUSE).await;
         outcome = checker.round(&settings).await;
     }
+}
+
+fn can_defer(settings: &Settings) -> bool {
+    !settings.is_polling() && settings.dead_letter().is_used_table()
+}
+
+fn ends_by_itself(finding: &Finding) -> bool {
+    [codes::ROWS_DEFERRED, codes::POLL_ROWS_RETRYING].contains(&finding.code)
 }
 
 async fn until_awaited(status: &SharedStatus) {
@@ -127,17 +177,31 @@ impl Checker {
         self.log_new(LOCKS, findings, Severity::Warning);
     }
 
-    /// Lets the end of such a problem show soon. The next round reports a failed query.
-    async fn recheck_health(&mut self, settings: &Settings) {
+    fn is_recheck_due(&self, settings: &Settings) -> bool {
+        let (before, checked_at) = self.waiting;
+        if self.results.values().flatten().any(ends_by_itself) && checked_at.elapsed() >= MAX_RECHECK_INTERVAL {
+            return true;
+        }
+        let can_wait = settings.is_polling() || can_defer(settings);
+        can_wait && Waiting::of(&self.status).needs_check(before) && checked_at.elapsed() >= MIN_RECHECK_INTERVAL
+    }
+
+    /// Shows within seconds that rows have begun or ceased to wait. The next round reports a failed query.
+    async fn recheck_waiting_rows(&mut self, settings: &Settings) {
+        let waiting = Waiting::of(&self.status);
+        self.waiting = (waiting, Instant::now());
         let context = Context::new(settings, User::Start);
-        for check in checks::LIST.iter().filter(|check| check.kind == Kind::Health) {
-            let ends_by_itself =
-                |finding: &Finding| [codes::ROWS_DEFERRED, codes::POLL_ROWS_RETRYING].contains(&finding.code);
-            if self.results.get(check.name).is_some_and(|findings| findings.iter().any(ends_by_itself))
-                && let Ok(findings) = check.findings(&context).await
-            {
+        for check in checks::LIST.iter().filter(|check| check.is_about_waiting_rows() && check.applies(&context)) {
+            if let Ok(findings) = check.findings(&context).await {
                 self.record(check, findings);
             }
+        }
+        if can_defer(settings)
+            && context.connected().is_some()
+            && let Ok(routes) = context.waiting_rows().await
+        {
+            let deferred = routes.iter().map(|route| route.rows).sum();
+            self.status.measurements().dlq.checked = Some(DeferredCount { deferred, open: waiting.open });
         }
     }
 
@@ -178,12 +242,29 @@ impl Checker {
     }
 
     fn log_new(&mut self, check: &'static str, findings: Vec<Finding>, highest_level: Severity) {
-        let known = self.results.get(check).map_or(&[][..], Vec::as_slice);
+        let known = self.results.remove(check).unwrap_or_default();
+        let is_in = |list: &[Finding], finding: &Finding| list.iter().any(|other| other.is_same_problem(finding));
         for finding in &findings {
-            if !is_raised(finding) && !known.iter().any(|known| known.is_same_problem(finding)) {
+            let is_new = !is_in(&known, finding);
+            if finding.code == codes::INSTANCE_DIFFERS {
+                self.log_difference(finding, is_new);
+            } else if is_new && !is_raised(finding) {
                 log_finding!(&Finding { severity: finding.severity.min(highest_level), ..finding.clone() });
             }
         }
+        for finding in known.iter().filter(|finding| ends_by_itself(finding) && !is_in(&findings, finding)) {
+            events::wait_ended(finding);
+        }
         self.results.insert(check, findings);
+    }
+
+    /// Logs a difference between the instances as information, and as a warning once it has outlasted an update.
+    fn log_difference(&mut self, finding: &Finding, is_new: bool) {
+        if is_new {
+            self.differs_since = Some(Instant::now());
+            log_finding!(&Finding { severity: Severity::Note, ..finding.clone() });
+        } else if self.differs_since.take_if(|since| since.elapsed() >= UPDATE_TIME).is_some() {
+            log_finding!(finding);
+        }
     }
 }

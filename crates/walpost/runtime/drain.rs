@@ -57,7 +57,7 @@ impl Patience {
         if self.since.elapsed() < self.limit {
             return Ok(());
         }
-        let what = format!("no event has been settled for {} s", self.limit.as_secs());
+        let what = format!("delivery has made no progress for {} s", self.limit.as_secs());
         let failure =
             Diagnostic::new(codes::EVENTS_UNSETTLED, what).cause(cause()).hint("the next run publishes the rest");
         Err(CommandError::because(Exit::ForcedStop, failure))
@@ -204,7 +204,7 @@ impl Drain {
                 &warning.hint(Hint::new("replay or drop the dead letters; to list them, run: ").walpost("dlq list")),
             );
         }
-        tracing::info!(code = "drained", "all events from before the start are settled");
+        tracing::info!(code = "drained", "no event from before the start is waiting");
         Ok(())
     }
 

@@ -36,7 +36,8 @@ impl Standbys {
     pub(super) fn findings(&self, now: Moment) -> Vec<Finding> {
         let message =
             "it has had no synchronized copy of the slot for five minutes, so a failover to it may lose the slot";
-        let remedy = "set sync_replication_slots there, and drop any older slot of that name; see docs/failover.md";
+        let remedy =
+            "set sync_replication_slots there, and drop any older slot of that name; see `walpost man --read failover`";
         let overdue = self.times(now).into_iter().filter(|(_, time)| *time >= GRACE_PERIOD);
         overdue
             .map(|(host, _)| Finding::warning(codes::STANDBY_LACKS_SLOT, format!("standby {host}"), message, remedy))

@@ -15,6 +15,7 @@ mod fill;
 mod horizon;
 mod login;
 mod maintenance;
+mod marker;
 mod progress;
 mod protocol;
 mod publications;
@@ -114,6 +115,16 @@ pub struct Supervisor {
     pub(crate) awaits_stop: bool,
 }
 
+/// `is_race` means that the previous instance wrote its last checkpoint while this one took over, which is normal.
+fn log_retry(reason: &str, tries: u32, wait: Duration, is_race: bool) {
+    let wait_ms = wait.as_millis();
+    if is_race {
+        tracing::info!(code = "reconnecting", reason, tries, wait_ms, "retrying after a delay");
+    } else {
+        tracing::warn!(code = "reconnecting", reason, tries, wait_ms, "retrying after a delay");
+    }
+}
+
 impl Supervisor {
     /// Creates a supervisor, which stops at `until` if that is given. `seed` seeds the retry jitter, so that relays do
     /// not retry in step.
@@ -194,6 +205,7 @@ impl Supervisor {
             self.sink.close_extra_clients();
             let cause = ending.metric_label();
             let is_fenced = matches!(ending, AttemptEnd::Fenced(_));
+            let is_race = matches!(ending, AttemptEnd::CheckpointMoved) && self.backoff.tries() == 0;
             let is_failover = matches!(ending, AttemptEnd::NoPrimary(_));
             if ending.is_broker_failure() {
                 self.recorder.set_breaker(Breaker::Open);
@@ -212,14 +224,7 @@ impl Supervisor {
                     self.recorder.reconnecting(cause, &reason);
                     let ceiling = if self.is_standby() || is_failover { STANDBY_RETRY_CEILING } else { Duration::MAX };
                     let wait = self.backoff.next_wait().min(ceiling);
-                    let wait_ms = wait.as_millis();
-                    tracing::warn!(
-                        code = "reconnecting",
-                        reason,
-                        tries = self.backoff.tries(),
-                        wait_ms,
-                        "retrying after a delay"
-                    );
+                    log_retry(&reason, self.backoff.tries(), wait, is_race);
                     self.wait(wait).await;
                 }
                 Decision::StandBy(reason) => {
@@ -229,7 +234,7 @@ impl Supervisor {
                     self.open_dead_letters = 0;
                     self.recorder.standing_by(&reason);
                     if self.is_new_reason(&reason) {
-                        tracing::warn!(code = "standing_by", reason, "standing by");
+                        self.log_standing_by(&reason, is_fenced).await;
                     }
                     self.wait_for_slot().await;
                 }

@@ -26,7 +26,7 @@ pub(crate) fn explain(finding: Finding, reason: &str) -> Finding {
     Finding { hint, missing_topic, ..finding }.cause(format!("{code} {name} {state}"))
 }
 
-fn quoted_topic(reason: &str) -> Option<&str> {
+pub(super) fn quoted_topic(reason: &str) -> Option<&str> {
     Some(reason.split_once("topic \"")?.1.split_once('"')?.0)
 }
 
@@ -35,10 +35,12 @@ pub(crate) fn deferred(message: String, reason: &str) -> Option<Finding> {
     let (route, cause) = deferral::split(reason)?;
     let finding = Finding::error(codes::ROWS_DEFERRED, route, message, "");
     let finding = match deferral::is_unlisted(reason) {
-        true => finding.cause(cause).also("deploy a file that does, or see \"Removing an outbox\" in docs/outboxes.md"),
+        true => finding
+            .cause(cause)
+            .also("deploy a file that does, or see `walpost man --read outboxes#removing-an-outbox`"),
         false => explain(finding, cause),
     };
-    Some(finding.also("deferred events go out by themselves once it is open"))
+    Some(finding.also("the deferred events then go out by themselves"))
 }
 
 #[cfg(test)]

@@ -100,9 +100,11 @@ pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32) {
         Cause::Parked => ("[dlq_parked] parked behind an earlier row with the same key", failures),
     };
     let outcome = match &entry.cause {
-        Cause::Route(reason) if deferral::is_deferred(reason) => "deferred a row, which goes out once its route opens",
-        Cause::Parked => "parked a row in the DLQ",
-        Cause::Row(_) | Cause::Route(_) => "moved a row to the DLQ",
+        Cause::Route(reason) if deferral::is_deferred(reason) => {
+            "deferred an event, which goes out once its route opens"
+        }
+        Cause::Parked => "parked an event behind an earlier one",
+        Cause::Row(_) | Cause::Route(_) => "an event has failed, and is in the DLQ",
     };
     about!(warn, &(EventLabel::of_dead_letter(entry), attempts), code = "row_dead_lettered",
         table = %entry.table,
@@ -119,7 +121,9 @@ pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32) {
 /// Logs the outcome of a marked dead letter. A replay counts as one attempt.
 pub(crate) fn concluded(DeadLetterId(id): DeadLetterId, conclusion: &Conclusion, label: EventLabel) {
     match conclusion {
-        Conclusion::Sent => about!(info, &(label, 1), code = "dlq_entry_sent", letter = id, "sent a row from the DLQ"),
+        Conclusion::Sent => {
+            about!(info, &(label, 1), code = "dlq_entry_sent", letter = id, "published an event from the DLQ")
+        }
         Conclusion::Dropped => {
             about!(info, &(label, 0), code = "dlq_entry_dropped", letter = id, "dropped a dead letter");
         }

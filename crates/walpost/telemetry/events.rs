@@ -9,6 +9,7 @@ use walpost_core::diagnostics::finding as released;
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::internal::lasting::{self, Lifetime, log_finding, raise};
+use walpost_core::internal::rows::Name;
 use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
 use walpost_core::port::Refusal;
 use walpost_core::protocol::lsn::Lsn;
@@ -17,7 +18,7 @@ use walpost_core::router::InvalidOperation;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
-use walpost_core::time::Moment;
+use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{End, Notice, Session};
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::inspect::LateMember;
@@ -149,7 +150,7 @@ pub fn delivered(now: Moment) {
     static LOGGED: Once = Once::new();
     LOGGED.call_once(|| {
         let since_start_ms = u64::try_from(now.elapsed().as_millis()).unwrap_or(u64::MAX);
-        tracing::info!(code = "first_record_delivered", since_start_ms, "delivered the first record");
+        tracing::info!(code = "first_record_delivered", since_start_ms, "published the first event");
     });
 }
 
@@ -182,6 +183,27 @@ pub(crate) fn open_dead_letters(count: u64) {
             command("dlq list")
         );
     }
+}
+
+/// Logs that the deferred or retrying rows of a finding have left.
+pub(crate) fn wait_ended(finding: &Finding) {
+    let name = if finding.code == codes::ROWS_DEFERRED { Name::Deferred } else { Name::Retrying };
+    tracing::info!(code = "wait_ended", subject = finding.subject, "no event is {name} any more");
+}
+
+/// Logs that the previous instance left its marker. `since` is the commit time at the checkpoint.
+pub(crate) fn unclean_stop(previous: &str, since: Option<Timestamp>) {
+    let since = since.map(Timestamp::to_rfc3339);
+    let events = match &since {
+        Some(time) => format!("the events that were committed since {time}"),
+        None => "its last events".to_owned(),
+    };
+    tracing::info!(
+        code = "unclean_stop",
+        previous,
+        since,
+        "the previous instance did not stop cleanly, so {events} may be published twice"
+    );
 }
 
 /// Logs a preflight finding at the level that matches its severity.

@@ -65,7 +65,7 @@ impl Assessment {
             None => String::new(),
         };
         let action = if drops_slot { "; guard.drop_slot is on" } else { "" };
-        let hint = "see \"The guard warns\" in docs/runbook.md";
+        let hint = "see `walpost man --read runbook#the-guard-warns`";
         is_exceeded.then(|| Finding::warning(code, "", format!("{state}{outlook}{action}"), hint))
     }
 

@@ -166,11 +166,11 @@ fn phase_reason(snapshot: &Snapshot, work: Option<TableWork>, now: Moment) -> Op
 fn held(stream: &StreamSnapshot, now: Moment) -> Option<Finding> {
     let failure = stream.view.trouble.as_ref()?;
     let since = now.since(stream.held_since?).as_secs();
-    let held = reason(codes::ROWS_HELD, format!("rows have been held for {since} s"));
+    let held = reason(codes::ROWS_HELD, format!("delivery has been stopped at one event for {since} s"));
     if !is_held_by_route(stream) {
         return Some(held.because(&failure.reason));
     }
-    let defer = "with dead_letter.on_closed_route = \"defer\", only this route's rows would wait";
+    let defer = "with dead_letter.on_closed_route = \"defer\", only the events of this topic would wait";
     Some(closed_route::explain(held, &failure.reason).also(defer))
 }
 

@@ -1,9 +1,12 @@
-//! Sets up the log: one line per event, as text or JSON on standard error. Standard output belongs to the sink.
+//! Sets up the log on standard error: one line per event as text or JSON, or a [brief] form for people. Standard output
+//! belongs to the sink.
 //!
 //! walpost never logs a payload or a secret. Some libraries log statement parameters at `debug`, so libraries are
 //! limited to `info` and above regardless of the configuration.
 
+mod brief;
 mod journal;
+mod one_line;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::IsTerminal;
@@ -73,21 +76,24 @@ where
         let filter = &filters[usize::from(!is_toggled.fetch_not(Ordering::Relaxed))];
         handle.reload(env_filter(filter).ok()?).ok().map(|()| filter.clone())
     };
-    let layer = layer::<Registry, W>(log.format(), writer, is_terminal);
+    let layer = layer::<Registry, W>(log, writer, is_terminal);
     // Use global filters. A per-layer filter remembers that it rejected a library's `enabled` check, and then drops our
     // next event.
     Some((tracing_subscriber::registry().with(layer).with(filter).with(filter_fn(is_safe_to_log)), Box::new(toggle)))
 }
 
-fn layer<S, W>(format: LogFormat, writer: W, is_terminal: bool) -> Box<dyn Layer<S> + Send + Sync>
+fn layer<S, W>(log: &Log, writer: W, is_terminal: bool) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'s> LookupSpan<'s>,
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
-    let layer = fmt::layer().with_writer(writer).with_ansi(is_terminal && crate::output::has_colours());
-    match format {
-        LogFormat::Text => layer.with_target(!is_terminal).boxed(),
-        LogFormat::Json => layer.json().flatten_event(true).boxed(),
+    if log.is_brief(is_terminal) {
+        return brief::Brief::new(writer).boxed();
+    }
+    let layer = fmt::layer().with_ansi(false);
+    match log.format() {
+        LogFormat::Text => layer.with_writer(one_line::OneLine(writer)).boxed(),
+        LogFormat::Json => layer.with_writer(writer).json().flatten_event(true).boxed(),
     }
 }
 
@@ -139,6 +145,21 @@ mod tests {
         let text = capture("", || tracing::info!(slot = "orders", "the stream has started"));
         assert!(text.contains("the stream has started") && text.contains("slot=\"orders\""), "{text}");
         assert!(!text.contains('\u{1b}') && text.lines().count() == 1, "{text}");
+    }
+
+    #[test]
+    fn users_text_stays_text_in_every_style() {
+        let name = "a\u{1b}[2J\u{202e}\r\n12:00:00  error: b";
+        for style in ["full", "brief"] {
+            let text = capture(&format!("style = '{style}'"), || tracing::warn!(table = %name, "{name}"));
+            assert!(!text.contains(['\u{1b}', '\u{202e}', '\r']) && text.lines().count() == 1, "{text}");
+        }
+    }
+
+    #[test]
+    fn style_does_not_change_json() {
+        let text = capture("format = 'json'\nstyle = 'brief'", || tracing::info!(code = "stream_summary", "a"));
+        assert!(text.starts_with('{') && text.contains("stream_summary"), "{text}");
     }
 
     #[test]

@@ -71,10 +71,40 @@ pub(crate) struct Measurements {
     /// While the relay streams, its progress, and the process that serves the stream.
     pub(crate) progress: Option<Report>,
     pub(crate) walsender: Option<Walsender>,
+    pub(crate) dlq: DlqCounts,
     /// When the oldest open dead letter was written, if that is known.
     pub(crate) oldest_dead_letter: Option<Timestamp>,
     /// The last round of `[reconcile]`.
     pub(crate) reconciliation: Option<Reconciliation>,
+}
+
+/// Divides the open entries of the DLQ. The relay counts the failed ones itself, but only a query shows whether a parked
+/// row is behind a deferred one.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DlqCounts {
+    pub(crate) failed: u64,
+    /// The result of the last query. It is `None` unless the relay can defer rows.
+    pub(crate) checked: Option<DeferredCount>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DeferredCount {
+    pub(crate) deferred: u64,
+    /// The number of all open entries at that time.
+    pub(crate) open: u64,
+}
+
+impl DlqCounts {
+    pub(crate) fn failed_and_deferred(self, open: u64) -> (u64, u64) {
+        let others = open.saturating_sub(self.failed);
+        let deferred = match self.checked {
+            None => 0,
+            // Until the next query, rows that no failed one can have parked must not look as if they need a decision.
+            Some(checked) if self.failed == 0 && checked.open != open => others,
+            Some(checked) => checked.deferred.min(others),
+        };
+        (self.failed, deferred)
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -200,6 +230,15 @@ mod tests {
         assert_eq!(density.events_in(2000), 200);
         density.observe(70, 0);
         assert_eq!(density.events_in(2000), 130);
+    }
+
+    #[test]
+    fn new_entries_count_as_deferred_unless_an_event_has_failed() {
+        let checked = Some(DeferredCount { deferred: 2, open: 3 });
+        assert_eq!(DlqCounts { failed: 0, checked }.failed_and_deferred(3), (0, 2));
+        assert_eq!(DlqCounts { failed: 0, checked }.failed_and_deferred(5), (0, 5));
+        assert_eq!(DlqCounts { failed: 1, checked }.failed_and_deferred(5), (1, 2));
+        assert_eq!(DlqCounts { failed: 0, checked: None }.failed_and_deferred(5), (0, 0));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::findings::Shown;
 use super::guard::Assessment;
 use super::health::{Evaluation, Health, Limits, evaluate, has_lasted};
 use super::lag::behind;
-use super::measurements::Measurements;
+use super::measurements::{DlqCounts, Measurements};
 use super::process::{self, Process};
 use super::server::wall_clock;
 use super::status::{Phase, PollSnapshot, SharedStatus, Snapshot};
@@ -149,6 +149,10 @@ impl<'a> Facts<'a> {
         let view = self.behind_seconds().and(self.snapshot.last.as_ref())?;
         let unreceived = self.usage().map_or(0, |usage| usage.flushed.bytes_since(view.received));
         Some(number(view.owed.records as u64 + self.measurements.publishing.density.events_in(unreceived)))
+    }
+
+    pub(crate) fn dlq_counts(&self) -> DlqCounts {
+        self.measurements.dlq
     }
 
     pub(crate) fn circuit_breaker(&self) -> &'static str {

@@ -1,6 +1,6 @@
 //! The status page: a static document, and the [`Report`] that it and `walpost status --watch` display.
 //!
-//! The relay decides what the state means and what to do about it, so both displays only format the report.
+//! The relay puts its state into the [words of `walpost status`](crate::report), so both displays only format those.
 
 mod advice;
 pub(crate) mod dead_letters;
@@ -8,10 +8,13 @@ pub(super) mod history;
 mod problems;
 pub(crate) mod report;
 
+use std::time::Duration;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::HeaderValue;
 use sha2::{Digest as _, Sha256};
+use walpost_core::internal::codes;
 use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::Usage;
 
@@ -20,6 +23,7 @@ use self::history::History;
 use self::report::{DeadLetters, Details, Gauges, Level, Report};
 use super::metrics::{About, Facts};
 use super::status::Snapshot;
+use crate::report::{self as words, Events, Relay, Route, Wal};
 
 /// The route that serves the [`Report`].
 pub(crate) const DATA_PATH: &str = "/status.json";
@@ -51,6 +55,7 @@ pub(super) struct Inputs<'a> {
     pub(super) now: Moment,
     pub(super) is_polling: bool,
     pub(super) retrying_rows: Option<u64>,
+    pub(super) route: Option<&'a Route>,
     pub(super) history: &'a History,
     pub(super) dead_letters: Option<&'a ListingCache>,
     /// Whether the caller may see names and messages.
@@ -67,25 +72,33 @@ pub(super) fn gauges(facts: &Facts<'_>) -> Gauges {
 
 pub(super) fn report(inputs: &Inputs<'_>) -> Report {
     let Inputs { snapshot, facts, now, .. } = *inputs;
-    let mut problems = problems::collect(inputs);
-    let (notes, findings): (Vec<_>, Vec<_>) =
-        problems::findings(inputs).into_iter().partition(|found| found.level == Level::Info);
-    problems.extend(findings);
+    let words = in_words(inputs);
+    let problems = problems::describe(&words.findings, inputs.has_details);
     let dead_letters = DeadLetters {
         open: snapshot.letters.as_ref().map(|dlq| dlq.open),
         parked_keys: snapshot.letters.as_ref().map(|dlq| dlq.parked_keys),
         retrying: inputs.retrying_rows,
     };
-    let (level, summary) = problems::summarize(&problems, &dead_letters, inputs.is_polling);
-    problems.extend(notes);
+    let mut level = problems.first().map_or(Level::Ok, |worst| worst.level);
+    // Notes about settings leave a relay fine.
+    if level == Level::Info && words.state.is_none() {
+        level = Level::Ok;
+    }
+    if words.events.need_decision() || words.events.retrying > 0 || words.events.delay_remark().is_some() {
+        level = level.max(Level::Warning);
+    }
     Report {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         mode: if inputs.is_polling { "poll" } else { "wal" }.to_owned(),
         uptime_seconds: now.elapsed().as_secs(),
         state: facts.health().state.to_owned(),
         level,
-        summary,
+        summary: words.verdict(),
         problems,
+        failed: words.events.failure_lines(),
+        overview: words.overview(),
+        note: words.note_summary().filter(|_| words.state.is_none()),
+        waiting_events: words.events.waiting(),
         circuit_breaker: facts.circuit_breaker().to_owned(),
         delivered_events: snapshot.totals.delivered,
         oldest_pending_seconds: facts.oldest_pending_seconds(),
@@ -94,6 +107,48 @@ pub(super) fn report(inputs: &Inputs<'_>) -> Report {
         details: inputs.has_details.then(|| details(inputs, dead_letters.exist())),
         dead_letters,
     }
+}
+
+fn in_words(inputs: &Inputs<'_>) -> words::Report {
+    let (mut findings, state) = problems::collect(inputs.facts);
+    if !inputs.has_details {
+        findings = findings.iter().map(problems::without_details).collect();
+    }
+    let relay = Relay {
+        name: inputs.has_details.then(|| inputs.about.relay.to_string()),
+        is_polling: inputs.is_polling,
+        instances: 0,
+        is_standby: findings.iter().any(|finding| finding.code == codes::STANDING_BY),
+    };
+    words::Report {
+        findings,
+        state,
+        relay,
+        route: inputs.route.filter(|_| inputs.has_details).cloned(),
+        flow: None,
+        events: events(inputs),
+        wal: inputs.facts.usage().and_then(Wal::of),
+    }
+}
+
+fn events(inputs: &Inputs<'_>) -> Events {
+    let Inputs { snapshot, facts, .. } = *inputs;
+    let retrying = inputs.retrying_rows.unwrap_or(0);
+    let mut events = Events { retrying, ..Events::default() };
+    if let Some(dlq) = &snapshot.letters {
+        (events.failed, events.deferred) = facts.dlq_counts().failed_and_deferred(dlq.open);
+        events.parked = dlq.open.saturating_sub(events.failed + events.deferred);
+    }
+    // A relay without a connection does not know what is waiting.
+    if snapshot.link.is_some() {
+        events.per_second = Some(inputs.history.recent_rate());
+        // A poller's count includes the rows that it retries.
+        events.pending = facts.pending_events().map(|gauge| Events::count(gauge).saturating_sub(retrying));
+        events.is_estimate = !inputs.is_polling;
+        events.oldest = facts.oldest_pending_seconds().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        events.is_paused = facts.circuit_breaker() != "closed";
+    }
+    events
 }
 
 fn details(inputs: &Inputs<'_>, has_dead_letters: bool) -> Details {

@@ -313,6 +313,7 @@ impl Recorder {
         }
         let dlq = DlqSnapshot { open: session.open_dead_letters(), parked_keys: session.parked_keys() as u64 };
         self.status.set_durable(Some((session.durable_position(), dlq.open)));
+        self.status.measurements().dlq.failed = session.failed_dead_letters();
         self.copy_progress(session, &stream.view);
         let mut snapshot = self.status.lock();
         snapshot.letters = Some(dlq);

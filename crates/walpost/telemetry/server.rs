@@ -35,6 +35,7 @@ use super::page::{self, Inputs};
 use super::probe::Probe;
 use super::status::{SharedStatus, Snapshot};
 use crate::config::settings::HttpToken;
+use crate::report::Route;
 pub use crate::wall_clock::wall_clock;
 
 /// The maximum number of concurrent connections. Others wait in the listen backlog.
@@ -73,6 +74,7 @@ pub(crate) struct Options {
     pub(crate) token: Option<HttpToken>,
     pub(crate) is_forwarded_from_loopback: bool,
     pub(crate) is_polling: bool,
+    pub(crate) route: Option<Route>,
     /// Without it, the page shows only the number of dead letters.
     pub(crate) dead_letters: Option<ListingCache>,
 }
@@ -146,15 +148,16 @@ struct Handler {
     about: About,
     policy: Policy,
     is_polling: bool,
+    route: Option<Route>,
     history: Mutex<History>,
     dead_letters: Option<ListingCache>,
 }
 
 impl Handler {
     fn new(address: SocketAddr, status: SharedStatus, about: About, options: Options) -> Self {
-        let Options { token, is_forwarded_from_loopback, is_polling, dead_letters } = options;
+        let Options { token, is_forwarded_from_loopback, is_polling, route, dead_letters } = options;
         let policy = Policy::new(address, token).forwarded_from_loopback(is_forwarded_from_loopback);
-        Self { status, about, policy, is_polling, history: Mutex::default(), dead_letters }
+        Self { status, about, policy, is_polling, route, history: Mutex::default(), dead_letters }
     }
 
     fn respond(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<Full<Bytes>> {
@@ -222,6 +225,7 @@ impl Handler {
             body["relay"] = json!(&*self.about.relay);
             body["slot"] = json!(&*self.about.slot);
             body["behind_seconds"] = json!(facts.behind_seconds());
+            body["events_per_second"] = json!(self.history().recent_rate());
             body["pending_events"] = json!(facts.pending_events());
             body["oldest_pending_seconds"] = json!(facts.oldest_pending_seconds());
             body["details"] = json!(details(facts.reasons(), &warnings, &findings));
@@ -238,6 +242,7 @@ impl Handler {
             now: self.status.clock().now(),
             is_polling: self.is_polling,
             retrying_rows: self.status.poll().and_then(|poll| poll.retrying_rows),
+            route: self.route.as_ref(),
             history: &self.history(),
             dead_letters: self.dead_letters.as_ref(),
             has_details: access == Access::Full,

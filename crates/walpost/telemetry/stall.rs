@@ -19,15 +19,19 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Checks for stalls forever, and logs when one starts, gains a reason or ends.
 pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
     let mut logged = LoggedCodes::default();
+    // A failed delivery is logged at once, so its end needs a line even if it was too short for a stall.
+    let mut was_held = false;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let snapshot = status.read();
         let is_streaming = snapshot.link.as_ref().is_some_and(|stream| !stream.view.is_stopping);
         let reasons = health::stall_findings(&snapshot, status.clock().now(), limits);
+        let is_held = snapshot.link.as_ref().is_some_and(|stream| stream.held_since.is_some());
+        let has_hold_ended = std::mem::replace(&mut was_held, is_held) && !is_held;
         if logged.add(&reasons) {
             let reason = Vec::from_iter(reasons.iter().map(Finding::to_string)).join("; ");
             tracing::warn!(code = "delivery_stalled", reason, "delivery is stalled");
-        } else if is_streaming && reasons.is_empty() && !logged.0.is_empty() {
+        } else if is_streaming && reasons.is_empty() && (has_hold_ended || !logged.0.is_empty()) {
             logged.0.clear();
             tracing::info!(code = "delivery_resumed", "delivery has resumed");
         }

@@ -55,7 +55,7 @@ pub(crate) enum TableWork {
 pub(crate) struct PollSnapshot {
     pub(super) leases: usize,
     pub(super) fenced_writes: u64,
-    pub(super) retrying_rows: Option<u64>,
+    pub(crate) retrying_rows: Option<u64>,
     /// The time of the oldest pending row at the last sweep, if there was one. `None` before the first sweep.
     #[allow(clippy::option_option, reason = "an unknown age is not an empty table")]
     pub(super) oldest_pending: Option<Option<Timestamp>>,

@@ -22,7 +22,7 @@ pub const KIND: Kind = Kind {
         only: &[("authentication.type", "standard-webhooks")],
         differences: "walpost sends headers under their own names, without X-DEBEZIUM- and base64. It posts each event \
                       alone, several keys at a time, and a tombstone as an empty body. The converters above still \
-                      apply to the body, the key and each header. See docs/webhooks.md.",
+                      apply to the body, the key and each header. See `walpost man --read webhooks`.",
     },
     #[cfg(feature = "transport")]
     build: Some(transport::build),

@@ -62,7 +62,7 @@ fn a_stall_fails_the_standby_and_is_not_called_resumed_at_a_stop() {
 #[test]
 fn the_forecast_of_a_fill_knows_of_a_recent_truncate() {
     let shop = prepare(Mode::Wal);
-    call(&shop, "check").assert_said(0, &["ok: [failover_needs_fill]"]);
+    call(&shop, "check --verbose").assert_said(0, &["ok: [failover_needs_fill]"]);
     shop.sql(Role::Owner, "TRUNCATE outbox").unwrap();
-    call(&shop, "check").assert_said(0, &["[failover_unsafe] … truncated"]);
+    call(&shop, "check --verbose").assert_said(0, &["[failover_unsafe] … truncated"]);
 }

@@ -57,8 +57,8 @@ const IN_POLL_MODE: &[Staged] = &[
     ("check", "outbox_update_denied", "ALTER TABLE outbox ENABLE ROW LEVEL SECURITY"),
     ("check", "lease_table_denied", "REVOKE ALL ON walpost.lease FROM walpost"),
     ("check", "poll_table_unlogged", "ALTER TABLE outbox SET UNLOGGED"),
-    ("check", "poll_sequence_cached", "ALTER SEQUENCE outbox_id_seq CACHE 20"),
-    ("check", "poll_id_order", "ALTER SEQUENCE outbox_id_seq CYCLE"),
+    ("check", "poll_sequence_cached", "ALTER SEQUENCE outbox_walpost_id_seq CACHE 20"),
+    ("check", "poll_id_order", "ALTER SEQUENCE outbox_walpost_id_seq CYCLE"),
     ("check", "poll_slot_unused", "SELECT pg_create_logical_replication_slot('walpost', 'pgoutput')"),
     (
         "check",

@@ -4,7 +4,7 @@ use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::relay::{Ended, Says as _, toml_string};
 
 use super::hints::follow_hint;
-use super::{MODES, call, prepare};
+use super::{MODES, call, prepare, prepare_long_form};
 use crate::support::manual::{blocks, read};
 use crate::support::rig::{LIMIT, eventually};
 use crate::support::shell::section;
@@ -22,7 +22,8 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
     let page = read("docs/security.md");
     let grants = blocks(section(&page, "A role for on-call"), "sql");
     for (mode, grants) in MODES.into_iter().zip(grants) {
-        let shop = prepare(mode);
+        // In poll mode, only the triggers of the long form notice a single deleted row.
+        let shop = if mode == Mode::Wal { prepare(mode) } else { prepare_long_form(mode) };
         let administer = |sql: &str| shop.sql(Role::Administrator, sql);
         administer(&format!("CREATE ROLE oncall LOGIN PASSWORD '{}'", Role::Relay.password())).unwrap();
         let relay = shop.start_instance().unwrap();
@@ -33,7 +34,7 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
         administer("CREATE TABLE IF NOT EXISTS walpost.sequence (aggregate_id text)").unwrap();
         administer(grants).unwrap();
         let status = call_on_call(&shop, "status");
-        status.assert_said(0, &["healthy, no problems found", "[status_limited]"]);
+        status.assert_said(0, &["status:     healthy\n", "[status_limited]"]);
         assert_eq!(call_on_call(&shop, "check").code(), Some(5));
         for secret in ["payload FROM outbox", "insert_message FROM walpost.dead_letter", "1 FROM walpost.sequence"] {
             administer(&format!("SET ROLE oncall; SELECT {secret}")).unwrap_err();
@@ -99,7 +100,7 @@ fn accepting_one_delete_excuses_no_later_one() {
         shop.insert(ROUTE, key, "1").unwrap();
         call(&shop, "run --drain").assert_success();
         shop.sql(Role::Application, "DELETE FROM outbox").unwrap();
-        eventually("the delete", || call(&shop, "check").output.says("[failover_unsafe]"));
+        eventually("the delete", || call(&shop, "check --verbose").output.says("[failover_unsafe]"));
         follow_hint(&shop, "check", "outbox_rows_deleted");
         let check = call(&shop, "check");
         assert!(!check.output.says("[failover_unsafe]"), "{check:?}");

@@ -5,7 +5,7 @@ use std::fs;
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::relay::{Says as _, toml_string};
 
-use super::{MODES, call, follow, prepare, shell, values};
+use super::{MODES, call, follow, prepare, prepare_long_form, shell, values};
 use crate::support::rig::{LIMIT, eventually};
 
 const SLOTS: &str = "SELECT count(*) FROM pg_replication_slots WHERE NOT temporary";
@@ -59,17 +59,17 @@ fn an_accepted_loss_makes_drops_and_spares_the_other_relay() {
 fn interrupt_removal(shop: &Ordinary) {
     let obstacle = "CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END';
                     CREATE TRIGGER fail BEFORE DELETE ON walpost.checkpoint EXECUTE FUNCTION fail()";
-    shop.sql(Role::Owner, obstacle).unwrap();
+    shop.sql(Role::Administrator, obstacle).unwrap();
     assert!(!call(shop, "remove --yes").status.success());
     assert_eq!(shop.value(SLOTS).unwrap(), "0");
-    shop.sql(Role::Owner, "DROP FUNCTION fail CASCADE").unwrap();
+    shop.sql(Role::Administrator, "DROP FUNCTION fail CASCADE").unwrap();
 }
 
 #[test]
 fn an_interrupted_removal_does_not_excuse_a_slot_that_is_lost_later() {
     let shop = prepare(Mode::Wal);
     interrupt_removal(&shop);
-    shop.sql(Role::Owner, "DELETE FROM walpost.checkpoint").unwrap();
+    shop.sql(Role::Relay, "DELETE FROM walpost.checkpoint").unwrap();
     call(&shop, "init").assert_success();
     call(&shop, "run --drain").assert_success();
     shop.insert(ROUTE, "1", "1").unwrap();
@@ -204,7 +204,7 @@ fn uninstallation(shop: &Ordinary) -> (String, String) {
 
 #[test]
 fn the_printed_sql_spares_what_the_application_needs() {
-    let shop = prepare(Mode::Poll);
+    let shop = prepare_long_form(Mode::Poll);
     let application = "
         CREATE VIEW audit AS SELECT operation FROM walpost.history;
         CREATE TABLE walpost.notes ();
@@ -218,6 +218,16 @@ fn the_printed_sql_spares_what_the_application_needs() {
     shop.sql(Role::Administrator, &sql).unwrap();
     assert_eq!(shop.value("SELECT to_regclass('walpost.lease') IS NULL").unwrap(), "t");
     shop.sql(Role::Owner, "SELECT place(); TABLE audit; TABLE walpost.notes; DELETE FROM outbox").unwrap();
+}
+
+#[test]
+fn a_role_that_owns_a_table_that_stays_is_spared() {
+    let shop = prepare(Mode::Poll);
+    shop.sql(Role::Owner, "CREATE VIEW audit AS SELECT operation FROM walpost.history").unwrap();
+    let (sql, _) = uninstallation(&shop);
+    assert!(!sql.contains("DROP ROLE"), "{sql}");
+    shop.sql(Role::Administrator, &sql).unwrap();
+    shop.sql(Role::Owner, "TABLE audit").unwrap();
 }
 
 #[test]

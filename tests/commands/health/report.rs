@@ -28,7 +28,7 @@ fn commands_decode_no_wal_beside_an_open_transaction() {
     while_locked(&shop.rig.database, "CREATE TABLE bulk AS SELECT generate_series(1, 50000)", || {
         shop.call("wait").assert_success();
         shop.write(1, "'down'");
-        eventually("the event in the status", || shop.call("status").output.contains("the oldest unsettled event"));
+        eventually("the event in the status", || shop.call("status").output.contains("the oldest pending event"));
         shop.call("wait --timeout 2s").assert_said(9, &["[events_unsettled]"]);
     });
 }

@@ -32,7 +32,7 @@ fn fails_for_an_old_event_that_does_not_move() {
     sleep_for(OLD);
     // Other keys do not hide it.
     shop.write(5, "n");
-    shop.call("status").assert_said(10, &["delivery: … stalled", "[delivery_stalled] the oldest unsettled event"]);
+    shop.call("status").assert_said(10, &["delivery: … stalled", "[delivery_stalled] the oldest pending event"]);
     // Without a fresh report, a copy of the slot shows the same.
     relay.sigstop().unwrap();
     sleep_for(Duration::from_secs(6));

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use fancy_regex::Regex;
-use walpost_testkit::relay::{Relay, Says as _};
+use walpost_testkit::relay::{Relay, Says as _, Walpost};
 use walpost_testkit::servers::wait_until;
 
 use crate::support::rig::{LIMIT, Rig, eventually};
@@ -16,7 +16,7 @@ use crate::support::rig::{LIMIT, Rig, eventually};
 const COLUMNS: usize = 80;
 
 /// The test servers and their first rows cause these, whatever the problem is.
-const UNRELATED: [&str; 10] = [
+const UNRELATED: [&str; 8] = [
     "[rows_before_slot]",
     "[sink_changed]",
     "[fsync_off]",
@@ -24,8 +24,6 @@ const UNRELATED: [&str; 10] = [
     "[wal_retention_unlimited]",
     "[topic_single_replica]",
     "[topic_min_insync_one]",
-    "[failover_needs_fill]",
-    "[failover_unsafe]",
     "[destination_untested]",
 ];
 
@@ -36,7 +34,7 @@ const VALUES: [(&str, &str); 9] = [
     (r"\b[0-9A-F]+/[0-9A-F]+\b", "LSN"),
     (r"\d{4}-\d\d-\d\dT[\d:.]+Z", "TIME"),
     (r#"instance="[^"]*""#, "instance=ID"),
-    (r"(?<=instance:   )[^\s,]+", "ID"),
+    (r"(?m)^\d\d:\d\d:\d\d", "HH:MM:SS"),
     (r"\b\d+(\.\d+)?\s*(seconds?|minutes?|ms|s|m)\b", "N s"),
     (r"\b\d+(\.\d+)?\s+(B|KiB|MiB)\b", "N B"),
     (r"(?<![\w.])(?!40[14]\b|503\b)\d+\b(?!\.\d)", "N"),
@@ -82,16 +80,7 @@ impl Staged<'_> {
     }
 
     fn in_terminal(&self, arguments: &str) -> String {
-        let program = self.rig.walpost.program().display();
-        let mut script = Command::new("script");
-        script.args(["-qec", &format!("stty cols {COLUMNS} rows 50; '{program}' {arguments}"), "/dev/null"]);
-        script.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("TERM", "dumb");
-        let result = script.current_dir(self.rig.walpost.folder()).output().unwrap();
-        let output = String::from_utf8(result.stdout).unwrap().replace('\r', "");
-        for line in output.lines() {
-            assert!(line.chars().count() <= COLUMNS || is_command_or_name(line), "too long: {line}\n{output}");
-        }
-        let exit = result.status.code().unwrap();
+        let (output, exit) = in_terminal(&self.rig.walpost, arguments);
         format!("$ walpost {arguments}\n{}(exit code {exit})\n\n", self.normalized(&without_unrelated(&output)))
     }
 
@@ -110,12 +99,30 @@ impl Staged<'_> {
 
     fn normalized(&self, text: &str) -> String {
         let folder = self.rig.walpost.folder().display().to_string();
-        let mut text = text.replace(&folder, ".").replace(self.rig.database.name(), "shop");
-        for (pattern, replacement) in VALUES {
-            text = Regex::new(pattern).unwrap().replace_all(&text, replacement).into_owned();
-        }
-        text
+        without_values(&text.replace(&folder, ".").replace(self.rig.database.name(), "shop"))
     }
+}
+
+pub(super) fn without_values(text: &str) -> String {
+    let mut text = text.to_owned();
+    for (pattern, replacement) in VALUES {
+        text = Regex::new(pattern).unwrap().replace_all(&text, replacement).into_owned();
+    }
+    text
+}
+
+/// Runs a command in a terminal, and returns its output and its exit code.
+pub(super) fn in_terminal(walpost: &Walpost, arguments: &str) -> (String, i32) {
+    let program = walpost.program().display();
+    let mut script = Command::new("script");
+    script.args(["-qec", &format!("stty cols {COLUMNS} rows 50; '{program}' {arguments}"), "/dev/null"]);
+    script.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("TERM", "dumb");
+    let result = script.current_dir(walpost.folder()).output().unwrap();
+    let output = String::from_utf8(result.stdout).unwrap().replace('\r', "");
+    for line in output.lines() {
+        assert!(line.chars().count() <= COLUMNS || is_command_or_name(line), "too long: {line}\n{output}");
+    }
+    (output, result.status.code().unwrap())
 }
 
 /// A command stays on one line, so that it can be pasted, and a long name cannot be wrapped.
@@ -125,17 +132,14 @@ fn is_command_or_name(line: &str) -> bool {
     starts.iter().any(|start| text.starts_with(start)) || !text.contains(' ')
 }
 
-/// Removes the unrelated findings, and the positions at the end of `status`.
+/// Removes the unrelated findings, and the size of the WAL.
 fn without_unrelated(output: &str) -> String {
     let mut kept = String::new();
     let mut is_kept = true;
     for line in output.lines() {
-        let continues = [" ", "cause:", "hint:", "effect:"].iter().any(|start| line.starts_with(start));
+        let continues = [" ", "cause:", "hint:", "effect:", "also:"].iter().any(|start| line.starts_with(start));
         if !continues {
-            let is_position =
-                ["WAL:", "slot:", "store:", "checkpoint:", "server:"].iter().any(|start| line.starts_with(start));
-            let is_forecast = line.starts_with("ok: failover");
-            is_kept = !is_position && !is_forecast && !UNRELATED.iter().any(|code| line.contains(code));
+            is_kept = !line.starts_with("WAL:") && !UNRELATED.iter().any(|code| line.contains(code));
         }
         if is_kept {
             kept += &format!("{line}\n");

@@ -51,7 +51,7 @@ fn page_asks_for_the_token_and_shows_user_text_as_text() {
     wait_for_text(&mut browser, "The token is wrong");
     enter_token(&mut browser, TOKEN);
 
-    wait_for_text(&mut browser, "Streaming, with 4 open rows in the DLQ");
+    wait_for_text(&mut browser, "Healthy, but 2 events have failed");
     wait_for_text(&mut browser, HOSTILE_ROUTE);
     let text = wait_for_text(&mut browser, r"<img src=x onerror=document.body.remove()>\u001b[2J\u202e\u000astate");
     assert!(text.contains("[record_") && !text.contains(PAYLOAD), "{text}");
@@ -70,7 +70,7 @@ fn page_asks_for_the_token_and_shows_user_text_as_text() {
     relay.sigstop().unwrap();
     wait_for_text(&mut browser, "The relay does not respond");
     relay.sigcont().unwrap();
-    wait_for_text(&mut browser, "Streaming, with 4 open rows in the DLQ");
+    wait_for_text(&mut browser, "Healthy, but 2 events have failed");
 
     let requests = browser.events("Network.requestWillBeSent").map(|event| event["request"]["url"].as_str().unwrap());
     let mut paths: Vec<&str> = requests.map(|request| request.strip_prefix(&url).unwrap_or(request)).collect();

@@ -39,7 +39,7 @@ impl Case {
                 assert!(generated.code == Some(2) && generated.log.contains("cannot be polled"), "{generated:?}");
                 continue;
             }
-            generated.assert_has(&["docs/libraries.md"]);
+            generated.assert_has(&["walpost man --read libraries"]);
             assert_eq!(generated.decisions().len(), usize::from(file == File::Undecided), "{}", generated.file);
             assert!(generated.log.contains(self.topic), "{}", generated.log);
             generated.init(&rig);

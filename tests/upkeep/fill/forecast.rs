@@ -20,7 +20,7 @@ fn names_the_causes_of_lost_and_reordered_events_without_failing() {
         "logical messages … track_commit_timestamp is off",
         "ready to run",
     ];
-    rig.call(&["check"]).assert_said(0, &patterns);
+    rig.call(&["check", "--verbose"]).assert_said(0, &patterns);
 }
 
 #[test]
@@ -28,16 +28,16 @@ fn names_the_causes_of_lost_and_reordered_events_without_failing() {
 fn says_that_a_fill_recovers_the_events_unless_rows_are_deleted() {
     let postgres = tracking().start().unwrap();
     let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "forecast_fill", &["public.outbox"]);
-    rig.call(&["check"]).assert_said(0, &["[failover_unsafe] … reorder events"]);
+    rig.call(&["check", "--verbose"]).assert_said(0, &["[failover_unsafe] … reorder events"]);
     rig.sql(ADD_INSERT_TIME);
-    rig.call(&["check"]).assert_said(0, &["[failover_needs_fill] … walpost repair --fill"]);
+    rig.call(&["check", "--verbose"]).assert_said(0, &["[failover_needs_fill] … walpost repair --fill"]);
     rig.insert("key", 0, 1);
     rig.sql("DELETE FROM outbox");
     eventually("the deletes to be reported", || {
-        rig.call(&["check"]).output.contains("rows are deleted from public.outbox")
+        rig.call(&["check", "--verbose"]).output.contains("rows are deleted from public.outbox")
     });
     rig.configure(|config| config.set("guard", "rows_are_kept", "true"));
-    rig.call(&["check"]).assert_said(0, &["[failover_unsafe] … lose events … no recorded prune"]);
+    rig.call(&["check", "--verbose"]).assert_said(0, &["[failover_unsafe] … lose events … no recorded prune"]);
 }
 
 #[test]
@@ -47,13 +47,13 @@ fn measures_how_long_a_standby_has_lacked_the_slot() {
         with_a_standby(Some(17), "forecast_lacks", |rig| drop(rig.sql(ADD_INSERT_TIME)));
     standby.psql("postgres", "ALTER SYSTEM SET sync_replication_slots = off").unwrap();
     standby.stop(Stop::Fast, LIMIT).unwrap();
-    rig.call(&["check"]).assert_said(0, &["[failover_unknown]"]);
+    rig.call(&["check", "--verbose"]).assert_said(0, &["[failover_unknown]"]);
     let slot = standby.data().join("pg_replslot").join(rig.database.name());
     if slot.exists() {
         std::fs::remove_dir_all(slot).unwrap();
     }
     standby.start_again().unwrap();
-    rig.call(&["check"]).assert_said(0, &["[failover_needs_fill]"]);
+    rig.call(&["check", "--verbose"]).assert_said(0, &["[failover_needs_fill]"]);
 
     relay.stop(LIMIT).unwrap().assert_success();
     let relay = rig.start_streaming();

@@ -37,7 +37,7 @@ fn write_in_turns(shop: &Ordinary) {
 #[test]
 fn the_runbooks_command_recovers_the_events_in_order() {
     let shop = Ordinary::prepare(&*WALPOST, Mode::Wal).unwrap();
-    call(&shop, "check").assert_said(0, &["[failover_needs_fill]"]);
+    call(&shop, "check --verbose").assert_said(0, &["[failover_needs_fill]"]);
     // The relay has never run.
     drop_slot(&shop);
     write_in_turns(&shop);
@@ -49,7 +49,7 @@ fn the_runbooks_command_recovers_the_events_in_order() {
     assert_eq!(Vec::from_iter(consumer.read_to_end(LIMIT).unwrap().iter().map(Received::value_text)), ["1", "2"]);
 
     shop.sql(Role::Owner, "ALTER TABLE outbox ALTER created_at SET DEFAULT now()").unwrap();
-    call(&shop, "check").assert_said(0, &["[failover_unsafe] … reorder"]);
+    call(&shop, "check --verbose").assert_said(0, &["[failover_unsafe] … reorder"]);
     drop_slot(&shop);
     write_in_turns(&shop);
     assert!(call(&shop, "repair").output.says("[fill_order_unproven] … 1 key"));
@@ -90,10 +90,10 @@ fn a_prune_needs_the_flag_or_the_setting_and_hides_no_other_delete() {
     call(&shop, "repair --fill --rows-are-kept --yes").assert_said(0, &["1 row published"]);
 
     shop.configure(|config| config.set("source", "on_slot_lost", "'fill'")).unwrap();
-    call(&shop, "check").assert_said(0, &["[failover_needs_fill]"]);
+    call(&shop, "check --verbose").assert_said(0, &["[failover_needs_fill]"]);
     shop.sql(Role::Application, "DELETE FROM outbox").unwrap();
     await_deletes(&shop, "2");
-    call(&shop, "check").assert_said(0, &["[failover_unsafe] … lose events"]);
+    call(&shop, "check --verbose").assert_said(0, &["[failover_unsafe] … lose events"]);
 }
 
 #[test]

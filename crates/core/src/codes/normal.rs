@@ -21,6 +21,10 @@ section! {
     DRAINED = "drained":
         "`run --drain` has settled all events from before its start.";
     DELIVERY_RESUMED = "delivery_resumed": "Delivery is progressing again.";
+    WAIT_ENDED = "wait_ended": "The deferred events of a route, or the retrying rows of a polled table, have left.";
+    UNCLEAN_STOP = "unclean_stop":
+        "The previous instance was killed or lost its connection, so consumers may get its last events twice.";
+    DELIVERY_SUMMARY = "delivery_summary": "What the relay published in the last second. This is logged at the level `debug`.";
     EVENT_PUBLISHED = "event_published": "The sink acknowledged an event. This is logged at the level `trace`.";
     LOG_LEVEL_CHANGED = "log_level_changed" (Passing): "SIGUSR1 has toggled debug logging.";
     GUARD_CLEARED = "guard_cleared": "The backlog is below the guard's warning level again.";

@@ -86,7 +86,7 @@ section! {
         "Rows are scheduled far ahead, but retention counts from their insert. Set `poll.due_column`.";
     POLL_SETTINGS_DIFFER = "poll_settings_differ" (Lasting):
         "A running instance has another sink type, table, key or ordering. Stop all instances first.";
-    POLL_JOIN_WAITING = "poll_join_waiting" (Passing):
+    POLL_JOIN_WAITING = "poll_join_waiting":
         "An instance with other settings is registered. The relay exits if that one still runs, and starts once it \
          has expired.";
     POLL_SETTINGS_UNRECORDED = "poll_settings_unrecorded" (Lasting):

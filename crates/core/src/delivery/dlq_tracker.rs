@@ -401,6 +401,11 @@ impl DlqTracker {
         self.open.count
     }
 
+    /// Returns the number of open dead letters that have failed themselves.
+    pub(crate) fn failed_count(&self) -> u64 {
+        self.open.roots
+    }
+
     /// Returns the number of open dead letters, the number of roots, and the parked bytes. Queued writes count too.
     #[cfg(test)]
     pub(crate) fn totals(&self) -> [u64; 3] {

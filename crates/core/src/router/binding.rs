@@ -102,7 +102,7 @@ impl Binding {
         if !router.appends_columns() {
             return Self::of_columns(router, relation, description);
         }
-        let finder = Finder::new(relation, description, &router.connector);
+        let finder = Finder::new(relation, description, router);
         let mut appended = Vec::new();
         let mut extractions = Vec::new();
         if router.extensions.is_keyless {
@@ -128,7 +128,7 @@ impl Binding {
 
     fn of_columns(router: &Router, relation: &Relation<'_>, description: &Description) -> Self {
         let Router { options, connector, extensions, routes, transform } = router;
-        let finder = Finder::new(relation, description, connector);
+        let finder = Finder::new(relation, description, router);
         let mut placed = vec![Placed::Header(Arc::from("id"), finder.header(&options.table_field_event_id, Role::ID))];
         placed.extend(finder.additional(options));
         placed.extend(extensions.headers_column.iter().map(|name| Placed::Headers(finder.typed(name, Role::HEADERS))));
@@ -290,16 +290,30 @@ struct Finder<'r, 'a> {
     relation: &'r Relation<'a>,
     description: &'r Description,
     connector: &'r Connector,
+    option_keys: &'r [(&'static str, &'static str)],
     /// The relation's schema. The server sends an empty name for `pg_catalog`.
     schema: &'r str,
     table: Arc<str>,
 }
 
 impl<'r, 'a> Finder<'r, 'a> {
-    fn new(relation: &'r Relation<'a>, description: &'r Description, connector: &'r Connector) -> Self {
+    fn new(relation: &'r Relation<'a>, description: &'r Description, router: &'r Router) -> Self {
         let schema = if relation.namespace.is_empty() { "pg_catalog" } else { relation.namespace };
         let table = TableName { schema: schema.to_owned(), table: relation.name.to_owned() };
-        Self { relation, description, connector, schema, table: table.to_string().into() }
+        let option_keys = &router.extensions.option_keys;
+        Self {
+            relation,
+            description,
+            connector: &router.connector,
+            option_keys,
+            schema,
+            table: table.to_string().into(),
+        }
+    }
+
+    /// Returns the name under which the user's file has an option, or would have it.
+    fn key_of(&self, option: &'static str) -> &'static str {
+        self.option_keys.iter().find(|(known, _)| *known == option).map_or(option, |(_, key)| key)
     }
 
     /// Returns the named column and its type.
@@ -382,7 +396,8 @@ impl<'r, 'a> Finder<'r, 'a> {
     }
 
     fn unusable(&self, name: &str, role: Role, reason: &str) -> RowError {
-        let Role { option, purpose } = role;
+        let option = self.key_of(role.option);
+        let purpose = role.purpose;
         RowError::new(format!(
             "[column_type_unusable] cannot use column \"{name}\" of {} as {purpose} (option \"{option}\"): {reason}",
             self.table
@@ -396,7 +411,9 @@ impl<'r, 'a> Finder<'r, 'a> {
         }
         let mut reason = format!(
             "[column_missing] column \"{name}\" is missing from table {}: option \"{}\" needs it as {}",
-            self.table, role.option, role.purpose
+            self.table,
+            self.key_of(role.option),
+            role.purpose
         );
         for (index, column) in self.relation.columns.iter().enumerate() {
             let separator = if index == 0 { ", but the published columns are" } else { "," };
@@ -410,9 +427,10 @@ impl<'r, 'a> Finder<'r, 'a> {
     fn missing_from_row(&self, name: &str, Role { option, purpose }: Role) -> RowError {
         let mut reason = format!(
             "[column_missing] column \"{name}\" of {} was added or renamed after this row was written, or was not \
-             published: option \"{option}\" needs it as {purpose}. To send the row as it is now, run: walpost dlq \
+             published: option \"{}\" needs it as {purpose}. To send the row as it is now, run: walpost dlq \
              replay --reason column_missing --changed",
-            self.table
+            self.table,
+            self.key_of(option)
         );
         if option == PLACEMENT {
             reason += ". To send such rows without the column, set \"table.field.additional.missing\" = \"ignore\"";

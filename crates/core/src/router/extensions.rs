@@ -69,6 +69,9 @@ pub struct Extensions {
     /// Unstable. The configured table, unless it is a pattern. The stream can use a former name.
     #[doc(hidden)]
     pub table: Option<crate::table::TableName>,
+    /// Unstable. Pairs of a router option and the key that messages name instead, because the user's file lacks the option.
+    #[doc(hidden)]
+    pub option_keys: Vec<(&'static str, &'static str)>,
     /// Unstable. Only the rows that pass all these filters are published.
     #[doc(hidden)]
     pub filters: Vec<super::internal::Filter>,

@@ -157,7 +157,10 @@ fn read_login(properties: &mut Properties, found: &mut Found, draft: &mut Draft)
     };
     let others: Vec<&str> = options.keys().map(String::as_str).filter(|option| !is_known(option)).collect();
     if !others.is_empty() {
-        draft.check(&format!("{full}: walpost has no equivalent of {}; see docs/kafka.md.", others.join(", ")));
+        draft.check(&format!(
+            "{full}: walpost has no equivalent of {}; see `walpost man --read kafka`.",
+            others.join(", ")
+        ));
     }
     true
 }

@@ -428,7 +428,7 @@ impl ClientContext for Context {
     fn error(&self, error: KafkaError, reason: &str) {
         let code = effective_code(error.rdkafka_error_code().unwrap_or(Code::Unknown), reason);
         if matches!(code, Code::OperationTimedOut | Code::AllBrokersDown) && self.is_throttled() {
-            debug!(?code, "{reason}");
+            debug!(kafka_code = ?code, "{reason}");
             return;
         }
         let (kind, is_fatal) = {
@@ -438,23 +438,27 @@ impl ClientContext for Context {
         };
         match kind {
             ErrorKind::Duplicate => {}
-            _ if self.is_quiet => debug!(?code, "{reason}"),
-            ErrorKind::Known => debug!(?code, "{reason}"),
+            _ if self.is_quiet => debug!(kafka_code = ?code, "{reason}"),
+            ErrorKind::Known => debug!(kafka_code = ?code, "{reason}"),
             // The text of this code only counts brokers, and not reliably.
             ErrorKind::Unreachable if code == Code::AllBrokersDown => {
                 warn!(code = "kafka_unreachable", "{}", self.outage_message());
             }
-            // In these three events the `code` field holds librdkafka's error code, so walpost's code goes at the start
-            // of the message.
+            // Alerts on the released log may match the code in these three messages.
             ErrorKind::Unreachable => {
-                warn!(?code, "[kafka_unreachable] {}: {reason}", self.outage_message());
+                let outage = self.outage_message();
+                warn!(code = "kafka_unreachable", kafka_code = ?code, "[kafka_unreachable] {outage}: {reason}");
             }
-            ErrorKind::Rejected => error!(?code, "[kafka_login_failed] cannot log in to a broker: {reason}"),
+            ErrorKind::Rejected => error!(
+                code = "kafka_login_failed",
+                kafka_code = ?code,
+                "[kafka_login_failed] cannot log in to a broker: {reason}"
+            ),
             ErrorKind::NoToken => {
                 let message = bearer::token_failure(reason).unwrap_or(reason);
                 error!(code = "kafka_token_unavailable", "cannot log in to Kafka: {message}");
             }
-            ErrorKind::Other => warn!(?code, "[kafka_client_error] {reason}"),
+            ErrorKind::Other => warn!(code = "kafka_client_error", kafka_code = ?code, "[kafka_client_error] {reason}"),
         }
         if is_fatal {
             self.shared.is_shut.store(true, Ordering::Relaxed);

@@ -78,7 +78,7 @@ pub(crate) const ALL_TABLES_COST: &str = "the publication is FOR ALL TABLES, so 
 /// Puts a caution before a hint that turns `publish_via_partition_root` on for a slot that exists.
 pub(crate) fn with_backlog_caution(hint: Hint) -> Hint {
     let caution = "if another program still reads the slot, give the relay a publication of its own, as \
-                   docs/handover.md shows. Otherwise the relay skips the rows that already wait in the slot, and \
+                   `walpost man --read handover` shows. Otherwise the relay skips the rows that already wait in the slot, and \
                    reports a gap from which you can send them. To go on, ";
     Hint::new(caution).append(hint)
 }

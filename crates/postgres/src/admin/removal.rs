@@ -11,11 +11,17 @@ const OF_RELAY: [&str; 7] = ["backfill", "coverage", "coverage_range", "horizon"
 
 /// The roles that can only be a relay's: they own nothing, have no members, belong to no group except those for
 /// monitoring, and can only read and clean outboxes. A privilege to insert can also be a column's, or that of `PUBLIC`.
+/// With $2, a role may own the objects in the schema `walpost`, as it does after the short migration.
 const ROLES: &str = "
-SELECT DISTINCT grantee::regrole::text FROM pg_class own, aclexplode(own.relacl) JOIN pg_roles r ON r.oid = grantee
+SELECT DISTINCT grantee::regrole::text
+FROM pg_class own, aclexplode(coalesce(own.relacl, acldefault('r', own.relowner))) JOIN pg_roles r ON r.oid = grantee
 WHERE own.oid = to_regclass('walpost.publisher') AND privilege_type = 'INSERT' AND NOT rolsuper
   AND NOT EXISTS (SELECT FROM pg_shdepend LEFT JOIN pg_database ON pg_database.oid = dbid
-                  WHERE refobjid = grantee AND (deptype = 'o' OR datname <> current_database()))
+                  WHERE refobjid = grantee AND CASE
+                      WHEN datname <> current_database() THEN true
+                      WHEN deptype = 'o'
+                          THEN NOT $2 OR (pg_identify_object(classid, objid, 0)).schema IS DISTINCT FROM 'walpost'
+                  END)
   AND NOT EXISTS (SELECT FROM pg_auth_members WHERE roleid = grantee AND NOT admin_option)
   AND NOT EXISTS (SELECT FROM pg_auth_members WHERE member = grantee AND NOT pg_has_role('pg_monitor', roleid, 'MEMBER'))
   AND NOT EXISTS (SELECT FROM pg_class c WHERE relnamespace <> own.relnamespace AND relkind IN ('r', 'p', 'v')
@@ -103,7 +109,13 @@ impl Removal<'_> {
 
     /// Returns the quoted names of the roles that have no other use. `outboxes` is a list with commas.
     pub async fn roles(&self, outboxes: &str) -> Result<Vec<String>, Error> {
-        self.session.query_values(ROLES, &[&outboxes]).await
+        self.session.query_values(ROLES, &[&outboxes, &false]).await
+    }
+
+    /// Unstable. Like [`roles`](Self::roles), for a removal that drops every object in the schema `walpost`.
+    #[doc(hidden)]
+    pub async fn roles_with_own_tables(&self, outboxes: &str) -> Result<Vec<String>, Error> {
+        self.session.query_values(ROLES, &[&outboxes, &true]).await
     }
 
     async fn relays(&self, condition: &str) -> Result<Vec<String>, Error> {

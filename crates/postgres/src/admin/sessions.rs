@@ -74,6 +74,17 @@ pub async fn connection_limit(session: &Session) -> Result<Option<ConnectionLimi
     Ok(Some(ConnectionLimit { object: field(&row, "object")?, connections: field(&row, "connections")? }))
 }
 
+/// Returns whether a process is connected under another `application_name` than this session's, or than walpost's
+/// default. Every role can see that column.
+pub async fn is_other_program(session: &Session, pid: u32) -> Result<bool, Error> {
+    let query = format!(
+        "SELECT EXISTS (SELECT FROM pg_stat_activity
+                        WHERE pid = {pid} AND application_name <> current_setting('application_name')
+                          AND NOT starts_with(application_name, 'walpost'))"
+    );
+    session.query_value(&query, &[]).await
+}
+
 /// Shows, until the session ends, that it waits for a slot with another configuration than the active instance's.
 pub async fn announce_different_standby(session: &Session, slot: &SlotName) -> Result<(), Error> {
     let lock = "SELECT pg_try_advisory_lock_shared($1, hashtext($2))";

@@ -4,6 +4,8 @@
 //! neither retries nor logs; the caller does.
 
 mod class;
+
+pub(crate) use class::note_token_login;
 pub(crate) mod libraries;
 
 use std::fmt;

@@ -146,6 +146,6 @@ async fn denied_commands(streams: &Streams, name: &str) -> Result<String, SendEr
 }
 
 fn denial(subject: &str, commands: &str) -> Finding {
-    let hint = "give the user the ACL in docs/redis.md, with a key pattern that matches the stream";
+    let hint = "give the user the ACL in `walpost man --read redis`, with a key pattern that matches the stream";
     closed_route(subject, &format!("the user may not run {commands}"), hint)
 }

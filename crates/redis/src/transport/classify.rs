@@ -49,8 +49,8 @@ fn server_error(node: &Node, code: &str, details: &str) -> Failure {
     let (kind, hint) = match code {
         "WRONGTYPE" => (ErrorKind::RouteClosed, "rename that key, or set sink.redis.stream"),
         "NOPERM" if !details.contains("' command") => (ErrorKind::RouteClosed, "add the stream to the user's keys"),
-        "NOPERM" => (ErrorKind::Denied, "allow the commands in docs/redis.md"),
-        "ERR" if details.contains("ACL") => (ErrorKind::Denied, "allow the commands in docs/redis.md"),
+        "NOPERM" => (ErrorKind::Denied, "allow the commands in `walpost man --read redis`"),
+        "ERR" if details.contains("ACL") => (ErrorKind::Denied, "allow the commands in `walpost man --read redis`"),
         "WRONGPASS" | "NOAUTH" | "DENIED" => (ErrorKind::Denied, "check the user and the password"),
         "ERR" if details.contains("WAITAOF") && !details.contains("replica instances") => (
             ErrorKind::Denied,

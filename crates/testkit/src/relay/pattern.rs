@@ -43,7 +43,7 @@ pub(super) fn lacks_code(line: &str) -> bool {
 fn rejoined(text: &str) -> String {
     let mut rejoined = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {
-        let continuations = [("cause: ", ": "), ("hint: ", "; "), ("effect: ", "; ")];
+        let continuations = [("cause: ", ": "), ("hint: ", "; "), ("effect: ", "; "), ("also: ", "; ")];
         let continued =
             continuations.iter().find_map(|(label, separator)| Some((line.strip_prefix(label)?, separator)));
         match continued {

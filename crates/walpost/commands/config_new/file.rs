@@ -247,7 +247,7 @@ fn source(request: &Request<'_>) -> Draft {
 fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
     let Outbox { facts, mapping, remarks, .. } = outbox;
     let comment = match outbox.library {
-        Some(library) => format!("This is the outbox table of {}. See docs/libraries.md.", library.name),
+        Some(library) => format!("This is the outbox table of {}. See `walpost man --read libraries`.", library.name),
         None => "These columns are guessed from their names, types and values.".to_owned(),
     };
     draft.section("[[outbox]]", &comment);

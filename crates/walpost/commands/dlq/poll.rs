@@ -23,6 +23,7 @@ use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::history::{self, Audit};
 use crate::operations::polled::{Polled, keeps_order, require_wal};
+use crate::operations::rows::dead_letters::reason_of_polled;
 use crate::output;
 
 /// The number of rows that a preview lists.
@@ -227,8 +228,9 @@ impl Admin<'_> {
         let found = self.table.blocking(&self.sql, &Filter { ids: ids.to_vec(), ..Filter::default() }).await?;
         let Some(id) = ids.iter().find(|id| found.iter().all(|row| row.id != **id)) else { return Ok(found) };
         let list = command("dlq list");
-        let message =
-            format!("[dlq_entry_not_found] no dead, retrying or parked row has the ID {id}; to list them, run: {list}");
+        let message = format!(
+            "[dlq_entry_not_found] no failed, retrying or parked row has the ID {id}; to list them, run: {list}"
+        );
         Err(CommandError::usage(message).into())
     }
 
@@ -236,7 +238,7 @@ impl Admin<'_> {
         let outbox = &self.table.outbox().table;
         let lines = rows.iter().map(|row| Line {
             id: row.id,
-            state: &row.state,
+            state: reason_of_polled(row).name(),
             cause: &row.cause,
             age: row.age,
             attempts: row.attempts,

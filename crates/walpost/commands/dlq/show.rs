@@ -7,6 +7,7 @@ use walpost_core::protocol::pgoutput::{Cell, Message};
 use walpost_core::record::Record;
 
 use super::table::{age, printable, printable_line};
+use crate::operations::rows::dead_letters::name_of;
 
 /// The maximum number of payload bytes to print.
 const PAYLOAD_BYTES: usize = 2 << 10;
@@ -51,7 +52,7 @@ fn metadata_lines(listed: &Listed) -> Vec<Hint> {
     };
     let mut lines = vec![
         Hint::new(format!("dlq entry:  {}", listed.id)),
-        Hint::new(format!("state:      {}", listed.state)),
+        Hint::new(format!("state:      {}", name_of(listed))),
         Hint::new(format!("cause:      {}: ", listed.cause)).append(reason),
     ];
     let details = [

@@ -7,8 +7,10 @@ use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, Listed};
 use walpost_core::internal::Hint;
 use walpost_core::internal::hint::Part;
+use walpost_core::internal::rows::Name;
 use walpost_core::table::TableName;
 
+use crate::operations::rows::dead_letters::name_of;
 use crate::output::is_terminal_control;
 
 /// The maximum width of a line in a preview.
@@ -26,7 +28,7 @@ const INDENT: &str = "    ";
 /// The values in one row of the table.
 pub(super) struct Line<'a> {
     pub(super) id: i64,
-    pub(super) state: &'a str,
+    pub(super) state: Name,
     pub(super) cause: &'a str,
     pub(super) age: Option<Duration>,
     pub(super) attempts: i64,
@@ -54,7 +56,7 @@ impl EntryTable {
     pub(super) fn lines(&mut self, entries: &[Listed]) -> Vec<String> {
         self.lines_of(entries.iter().map(|entry| Line {
             id: entry.id,
-            state: &entry.state,
+            state: name_of(entry),
             cause: &entry.cause,
             age: Some(entry.age),
             attempts: entry.attempts.into(),
@@ -99,7 +101,7 @@ fn row(entry: &Line<'_>) -> Vec<String> {
     let reason = entry.reason.unwrap_or(default_reason(entry.cause));
     vec![
         entry.id.to_string(),
-        entry.state.to_owned(),
+        entry.state.to_string(),
         entry.cause.to_owned(),
         entry.age.map_or("-".to_owned(), age),
         entry.attempts.to_string(),

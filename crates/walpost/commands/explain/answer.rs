@@ -2,16 +2,18 @@
 
 use serde::Serialize;
 use walpost_core::internal::Hint;
-use walpost_core::internal::rows::{Reason, State};
+use walpost_core::internal::rows::{Name, Reason, State};
 use walpost_core::table::TableName;
 
 use crate::commands::dlq::printable;
 use crate::output;
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Serialize)]
 pub(super) struct Answer {
     id: String,
     state: &'static str,
+    #[serde(skip)]
+    pub(super) name: Name,
     pub(super) reason: String,
     outbox: Option<String>,
     pub(super) r#type: Option<String>,
@@ -31,8 +33,15 @@ impl Answer {
             id: id.to_owned(),
             state: reason.state().word(),
             reason: reason.phrase().to_owned(),
+            name: reason.name(),
+            outbox: None,
+            r#type: None,
+            topic: None,
+            time: None,
             has_row: true,
-            ..Self::default()
+            dead_letter: None,
+            blocked_by: None,
+            next: None,
         }
     }
 
@@ -52,7 +61,7 @@ impl Answer {
         if is_json {
             return say!("{}", crate::commands::dlq::json_line(self));
         }
-        report!("{}  {}: {}", printable(&self.id), self.state, printable(&self.reason));
+        report!("{}  {}: {}", printable(&self.id), self.name, printable(&self.reason));
         // Nothing records where an event went.
         let basis = if self.dead_letter.is_none() { " (by the current configuration)" } else { "" };
         let topic = self.topic.as_ref().map(|topic| format!("{topic}{basis}"));

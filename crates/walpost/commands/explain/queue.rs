@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use walpost_core::diagnostics::code;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
 use walpost_core::internal::deferral;
-use walpost_core::internal::rows::{self, Reason};
+use walpost_core::internal::rows::{self, Name, Reason};
 use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
 use walpost_postgres::poll::{Blocking, PolledTable};
@@ -18,7 +18,7 @@ use crate::config::Settings;
 use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
-use crate::operations::rows::dead_letters::{DeferredKeys, reason_of};
+use crate::operations::rows::dead_letters::{DeferredKeys, name_of, reason_of, reason_of_polled};
 
 pub(super) struct Queue<'a> {
     store: Store<'a>,
@@ -40,6 +40,7 @@ pub(super) struct Entry {
     pub(super) outbox: TableName,
     pub(super) event_id: String,
     pub(super) reason: Reason,
+    name: Name,
     key: Option<String>,
     route: Option<String>,
     topic: Option<String>,
@@ -84,6 +85,7 @@ impl<'a> Queue<'a> {
     /// Adds what an entry knows, and the failed row that parks it.
     pub(super) async fn describe(&mut self, entry: &Entry, answer: &mut Answer) -> Result<(), SetupError> {
         answer.dead_letter = Some(entry.id);
+        answer.name = entry.name;
         answer.topic = entry.topic.clone().or(answer.topic.take());
         if entry.reason == Reason::Deferred
             && entry.mark != Some(State::Drop)
@@ -153,23 +155,21 @@ impl Entry {
     fn of_dead_letter(mut listed: Listed, deferred: &mut DeferredKeys) -> Self {
         deferred.pass_on_reason(&mut listed);
         let reason = reason_of(&listed);
+        let name = name_of(&listed);
         let mark = [State::Replay, State::Drop].into_iter().find(|mark| listed.state == mark.word());
         let Listed { id, outbox, event_id, key, route, topic, reason: error, .. } = listed;
-        Self { id, outbox, event_id: event_id.unwrap_or_default(), reason, key, route, topic, error, mark }
+        Self { id, outbox, event_id: event_id.unwrap_or_default(), reason, name, key, route, topic, error, mark }
     }
 
     fn of_polled_row(outbox: &TableName, row: Blocking) -> Self {
-        let reason = match row.cause == CauseKind::Parked.word() {
-            true => Reason::BehindFailedRow,
-            false if row.state == State::Waiting.word() => Reason::Failed,
-            false => Reason::Retrying,
-        };
+        let reason = reason_of_polled(&row);
         let Blocking { id, event_id, key, route, reason: error, .. } = row;
         Self {
             id,
             outbox: outbox.clone(),
             event_id: event_id.unwrap_or_default(),
             reason,
+            name: reason.name(),
             key,
             route,
             topic: None,

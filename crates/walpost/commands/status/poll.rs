@@ -39,7 +39,7 @@ pub(super) fn print(settings: &Settings, summary: &Summary) {
     let Summary { pending, scheduled, retrying, parked, dead, oldest_ready, instances, .. } = summary;
     let oldest = oldest_ready.map(|oldest| format!(" (the oldest for {})", age(oldest))).unwrap_or_default();
     let mut counts = vec![format!("{pending} pending{oldest}")];
-    for (count, state) in [(scheduled, "scheduled"), (retrying, "retrying"), (dead, "dead"), (parked, "parked")] {
+    for (count, state) in [(scheduled, "scheduled"), (retrying, "retrying"), (dead, "failed"), (parked, "parked")] {
         if *count > 0 {
             counts.push(format!("{count} {state}"));
         }

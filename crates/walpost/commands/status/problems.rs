@@ -3,9 +3,7 @@
 use walpost_core::internal::codes::{self, Code};
 use walpost_core::internal::{Finding, Severity};
 
-use crate::commands::effects;
 use crate::operations::endpoint::{Readiness, Reported};
-use crate::output::Problem;
 use crate::telemetry::findings::List;
 
 /// This command looks for these itself, and they can end at any moment.
@@ -71,17 +69,8 @@ impl Problems {
         !self.0.iter().any(|entry| entry.finding.is_error())
     }
 
-    /// Returns whether the only error is that the role cannot see enough.
-    pub(super) fn is_unknown(&self) -> bool {
-        self.has_error(codes::STATUS_LIMITED) && self.count(Severity::Error) == 1
-    }
-
-    pub(super) fn count(&self, severity: Severity) -> u64 {
-        effects::count(&self.findings(), severity)
-    }
-
-    fn findings(&self) -> Vec<&Finding> {
-        self.0.iter().map(|entry| &entry.finding).collect()
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        self.0.iter().map(|entry| entry.finding.clone()).collect()
     }
 
     pub(super) fn has_error(&self, code: Code) -> bool {
@@ -95,11 +84,6 @@ impl Problems {
             false => finding.to_string(),
         };
         self.0.iter().filter(|entry| entry.finding.severity == severity).map(message).collect()
-    }
-
-    /// Lays out the findings of one severity.
-    pub(super) fn laid_out(&self, severity: Severity, column: usize, label: &str) -> Vec<Problem> {
-        effects::laid_out(&self.findings(), severity, column, label)
     }
 }
 

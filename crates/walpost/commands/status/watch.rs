@@ -6,16 +6,17 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use console::Term;
 use hyper::StatusCode;
 use tokio::signal::unix::{SignalKind, signal};
+use walpost_core::internal::Hint;
 
 use crate::commands::Outcome;
-use crate::commands::dlq::printable;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
 use crate::operations::endpoint::{self, FetchError};
-use crate::output;
+use crate::output::{self, Line, Problem};
+use crate::report::COLUMN;
 use crate::telemetry::page::DATA_PATH;
 use crate::telemetry::page::report::Report;
 
@@ -42,9 +43,9 @@ pub(crate) async fn watch(settings: Settings) -> Outcome {
 async fn refresh(settings: &Settings, address: SocketAddr) -> Outcome {
     let (before, after) = if io::stdout().is_terminal() { (CLEAR_SCREEN, "") } else { ("", "\n") };
     loop {
-        // Every line is escaped here, so that no text from the relay can control the terminal or start a line.
-        let text: String = lines(settings, address).await?.iter().map(|line| printable(line) + "\n").collect();
-        if let Err(error) = io::stdout().write_all(format!("{before}{text}{after}").as_bytes()) {
+        let frame = Problem::of_lines(COLUMN, &lines(settings, address).await?);
+        let text = output::laid_out(&frame.into_text(), &Term::stdout());
+        if let Err(error) = io::stdout().write_all(format!("{before}{text}\n{after}").as_bytes()) {
             output::keep(Err(error));
             return Ok(Exit::Success);
         }
@@ -52,11 +53,12 @@ async fn refresh(settings: &Settings, address: SocketAddr) -> Outcome {
     }
 }
 
-async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<String>, CommandError> {
+async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<Line>, CommandError> {
     let unavailable = |reason: &str| {
         vec![
-            frame::labelled("state", &format!("ERROR: the relay does not respond at {address} ({reason})")),
-            frame::labelled("next step", &format!("retrying; to check the database, run: {}", command("status"))),
+            Line::new("status", "unknown"),
+            Line::new("problem", format!("the relay does not respond at {address} ({reason}); retrying")),
+            Line::new("hint", Hint::new("to check the database, run: ").walpost("status")),
         ]
     };
     let response = match endpoint::fetch(address, DATA_PATH, settings.http_token()).await {

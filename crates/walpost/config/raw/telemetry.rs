@@ -42,11 +42,26 @@ choice! {
     }
 }
 
+choice! {
+    /// How much a text log says.
+    pub(crate) enum LogStyle ("`\"auto\"`, `\"brief\"` or `\"full\"`") {
+        /// `brief` on a terminal, and otherwise `full`.
+        Auto = "auto",
+        /// A short line or two when something starts, goes wrong or recovers.
+        Brief = "brief",
+        /// One line for each log event, with all of its fields.
+        Full = "full",
+    }
+}
+
 section! {
     /// Logging to standard error. The log never contains payloads or secrets.
     "[log]" Log {
         /// The log format: `text` for people, or `json` (one object per line) for log collectors.
         format: LogFormat = LogFormat::Text, "\"json\"" | "\"text\"";
+        /// The form of the `text` format. `brief` is for people, and leaves out repetitions. `full` has one line with
+        /// all fields for each log event. `auto` is `brief` on a terminal, and `full` in a pipe or a file.
+        style: LogStyle = LogStyle::Auto, "\"brief\"" | "\"full\"";
         /// The log level (`error`, `warn`, `info`, `debug` or `trace`), or filter directives such as
         /// `info,walpost_kafka=debug`. Use `debug` for troubleshooting. The environment variable `WALPOST_LOG`
         /// overrides it. Other libraries never log below `info`, because those messages may contain query parameters.

@@ -134,7 +134,7 @@ impl Conversion<'_> {
             None if self.findings.has_error_for(&sink.r#type.key) || self.findings.has_error_for("sink") => None,
             None => {
                 let reason = "[config_missing_key] the sink type is missing; set type = \"kafka\" under [sink], or \
-                              another type from docs/destinations.md";
+                              another type from `walpost man --read destinations`";
                 self.findings.error(&sink.r#type.key, sink.place, reason);
                 None
             }
@@ -254,7 +254,7 @@ impl Conversion<'_> {
             return None;
         }
         let filter = variable.unwrap_or(level);
-        Some(Log { format: log.format.value, filter, has_event_keys: log.event_keys.value })
+        Some(Log { format: log.format.value, style: log.style.value, filter, has_event_keys: log.event_keys.value })
     }
 
     fn millis(&mut self, field: &Field<Millis>, min: u64, max: u64) -> Option<Duration> {

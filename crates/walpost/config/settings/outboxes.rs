@@ -134,11 +134,15 @@ impl Settings {
 
     /// Lists the outboxes for people.
     pub(crate) fn outbox_names(&self) -> String {
+        self.outbox_list().join(", ")
+    }
+
+    pub(crate) fn outbox_list(&self) -> Vec<String> {
         let name = |outbox: &Outbox| match outbox.input() {
             Input::Messages => format!("messages with the prefix {:?}", outbox.table.table),
             _ => outbox.table.to_string(),
         };
-        self.all_outboxes().iter().map(name).collect::<Vec<_>>().join(", ")
+        self.all_outboxes().iter().map(name).collect()
     }
 
     pub(crate) fn backfills(&self) -> Vec<&Backfill> {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
-use walpost_core::internal::rows::Reason;
+use walpost_core::internal::rows::{Name, Reason};
 use walpost_core::internal::{Diagnostic, Hint, codes, deferral};
 use walpost_core::table::TableName;
 use walpost_postgres::internal::dropped::Recorded;
+use walpost_postgres::poll::Blocking;
 
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
@@ -105,6 +106,28 @@ pub(crate) fn reason_of(entry: &Listed) -> Reason {
         Reason::BehindFailedRow
     } else {
         Reason::Failed
+    }
+}
+
+/// Returns what people read for the state of a dead letter.
+pub(crate) fn name_of(entry: &Listed) -> Name {
+    if entry.state == State::Drop.word() {
+        return Name::Dropping;
+    }
+    match reason_of(entry) {
+        Reason::Failed | Reason::BehindFailedRow if entry.state == State::Replay.word() => Name::Replaying,
+        reason => reason.name(),
+    }
+}
+
+/// Like [`reason_of`], for a row of a polled table.
+pub(crate) fn reason_of_polled(row: &Blocking) -> Reason {
+    if row.cause == CauseKind::Parked.word() {
+        Reason::BehindFailedRow
+    } else if row.state == State::Waiting.word() {
+        Reason::Failed
+    } else {
+        Reason::Retrying
     }
 }
 

@@ -49,7 +49,7 @@ impl Membership {
             match last.filter(|last| last.instance == obstacle.instance) {
                 Some(last) if last.expires_at != obstacle.expires_at => return Err(obstacle.refusal.into()),
                 Some(_) => {}
-                None => tracing::warn!(
+                None => tracing::info!(
                     code = "poll_join_waiting",
                     other = obstacle.instance,
                     difference = obstacle.difference,

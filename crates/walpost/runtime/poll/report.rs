@@ -281,11 +281,11 @@ fn log_failed_row(table: &TableName, failed: &Failed) {
     match retry_after.map(|delay| delay.as_millis()) {
         Some(wait_ms) => about!(
             warn, target: module_path!(), attempt, code = "row_retrying", %table, row, attempts, wait_ms, reason,
-            "cannot publish a row; retrying"
+            "cannot publish an event; retrying"
         ),
         None => about!(
             warn, target: module_path!(), attempt, code = "row_dead", %table, row, attempts, reason,
-            "cannot publish a row, and marked it as dead; to inspect it, run: {}", command("dlq list")
+            "an event has failed; to inspect it, run: {}", command("dlq list")
         ),
     }
 }

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::dlq::Inventory;
-use walpost_core::internal::codes;
 use walpost_core::internal::continuity::Event;
 use walpost_core::internal::deferral::UnlistedTable;
 use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::port::{Checkpoints, DeadLetters};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
@@ -263,7 +263,8 @@ impl Supervisor {
             Some(finding) if finding.severity == Severity::Error => return Err(AttemptEnd::Unpublished(finding)),
             Some(finding) => {
                 if !std::mem::replace(&mut self.has_logged_difference, true) {
-                    log_finding!(&finding);
+                    // The active instance warns if the difference outlasts a rolling update.
+                    log_finding!(&Finding { severity: Severity::Note, ..finding.clone() });
                 }
                 lasting::show_setting(finding, Lifetime::UNLESS_RENEWED);
             }

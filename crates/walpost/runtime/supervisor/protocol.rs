@@ -30,7 +30,7 @@ const RESUME_INTERVAL: Duration = Duration::from_secs(2);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
 
-const LARGE_TRANSACTION_REMEDY: &str = "if this happens often, see \"Large transactions\" in docs/scaling.md";
+const LARGE_TRANSACTION_REMEDY: &str = "if this happens often, see `walpost man --read scaling#large-transactions`";
 
 /// The state that a connection shares with the supervisor, such as why it was closed to change the protocol.
 #[derive(Debug, Default)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::sessions;
 
 use super::Supervisor;
 
@@ -33,9 +34,25 @@ impl SlotWatch {
         self.sql = Some(sql);
         self.holder = self.holder.filter(|(known, _)| *known == pid).or(Some((pid, Instant::now())));
     }
+
+    /// Without a session, this instance has just lost a race for the slot. The next attempt sees the holder.
+    async fn has_foreign_holder(&self) -> bool {
+        let Some((sql, (pid, _))) = self.sql.as_ref().zip(self.holder) else { return false };
+        !matches!(timeout(ANSWER_LIMIT, sessions::is_other_program(sql, pid)).await, Ok(Ok(false)))
+    }
 }
 
 impl Supervisor {
+    /// Standing by for another instance is normal. It is a warning if another program has the slot, because nothing is
+    /// published then, or if the brokers have fenced this instance.
+    pub(super) async fn log_standing_by(&self, reason: &str, is_fenced: bool) {
+        if is_fenced || self.slot_watch.has_foreign_holder().await {
+            tracing::warn!(code = "standing_by", reason, "standing by");
+        } else {
+            tracing::info!(code = "standing_by", reason, "standing by");
+        }
+    }
+
     /// Returns when the slot may be free, another attempt is due, or a stop is requested.
     pub(super) async fn wait_for_slot(&mut self) {
         // A long wait for the slot must not delay later retries.

@@ -1,38 +1,22 @@
-//! The next step for each problem. The table of codes has it for every problem that has a code.
+//! The constant text for each problem: its title, and the next step for a caller that may not see its message.
 
 use walpost_core::internal::codes::{Advice, Code};
 use walpost_core::internal::{Finding, Severity};
 
-pub(super) const CIRCUIT_OPEN: Advice = Advice::reason(
-    Severity::Warning,
-    "The circuit breaker has paused delivery",
-    "the-circuit-breaker-is-open",
-    "Fix any other problem shown here, or check the brokers. The relay probes them and resumes by itself.",
-);
+const SEE_STATUS: &str = "Run `walpost status`, which shows the cause and the next step.";
 
-pub(super) const LATE: Advice = Advice::reason(
-    Severity::Warning,
-    "Events are late",
-    "events-are-late",
-    "The relay is draining a backlog, a rate limit applies, or the network is slow. If the lag does not fall, find the \
-     bottleneck, and compare the clocks of relay and database.",
-);
-
-const UNKNOWN: Advice = Advice::reason(
-    Severity::Error,
-    "The relay reports a problem",
-    "no-relay-is-ready",
-    "Run `walpost status`, and look up the code in `docs/codes.md`.",
-);
+const UNKNOWN: Advice = Advice::reason(Severity::Error, "The relay reports a problem", "no-relay-is-ready", SEE_STATUS);
 
 pub(super) fn for_finding(finding: &Finding) -> Advice {
-    let title = match finding.severity {
-        Severity::Note => "A setting is weak",
-        Severity::Warning | Severity::Error => "A check needs attention",
-    };
-    let next_step = "Run `walpost status`, and look up the code in `docs/codes.md`.";
-    let general = Advice::reason(finding.severity, title, "a-check-needs-attention", next_step);
+    let general = Advice::reason(finding.severity, meaning(finding.code), "a-check-needs-attention", SEE_STATUS);
     own_advice(finding.code).map_or(general, |advice| Advice { severity: finding.severity, ..advice })
+}
+
+/// Returns the first sentence of a code's entry in the manual, unless that needs Markdown beyond backticks.
+fn meaning(code: Code) -> &'static str {
+    let meaning = code.entry().meaning;
+    let sentence = meaning.split_once(". ").map_or(meaning, |(first, _)| first).trim_end_matches('.');
+    if sentence.contains("](") { UNKNOWN.title } else { sentence }
 }
 
 pub(super) fn for_reason(code: Code) -> Advice {
@@ -71,7 +55,7 @@ mod tests {
         let headings = include_str!("../../../../docs/runbook.md").lines().filter_map(|line| line.strip_prefix("## "));
         let anchors: Vec<String> =
             headings.map(|text| text.to_lowercase().replace(',', "").replace(' ', "-")).collect();
-        for advice in codes::entries().filter_map(|entry| entry.advice).chain([CIRCUIT_OPEN, LATE, UNKNOWN]) {
+        for advice in codes::entries().filter_map(|entry| entry.advice).chain([UNKNOWN]) {
             assert!(anchors.iter().any(|anchor| anchor == advice.anchor), "{}", advice.anchor);
         }
     }

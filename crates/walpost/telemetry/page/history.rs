@@ -48,6 +48,13 @@ impl History {
         self.samples.iter().zip(self.samples.iter().skip(1)).map(point).collect()
     }
 
+    /// Returns the events that were delivered per second in the last ten seconds.
+    pub(in crate::telemetry) fn recent_rate(&self) -> f64 {
+        let first = self.samples.get(self.samples.len().saturating_sub(TRAFFIC_SAMPLES));
+        let Some((first, last)) = first.zip(self.samples.back()) else { return 0.0 };
+        rate(first.delivered, last.delivered, last.at.since(first.at))
+    }
+
     /// Returns the busiest topics, and the number of all topics.
     pub(super) fn topics(&self) -> (Vec<Topic>, usize) {
         let Some(((start, first), (end, last))) = self.traffic.front().zip(self.traffic.back()) else {

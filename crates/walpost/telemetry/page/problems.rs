@@ -1,95 +1,101 @@
-//! Turns the relay's reasons and warnings into problems with a next step, and summarizes them in one line.
+//! Collects what the relay knows to be wrong, and gives each problem a title.
 
 use std::cmp::Reverse;
 
 use walpost_core::internal::codes::{self, Advice};
-use walpost_core::internal::{Diagnostic, Finding, Severity};
+use walpost_core::internal::hint::Part;
+use walpost_core::internal::{Diagnostic, Finding, Hint, Severity};
 
-use super::Inputs;
 use super::advice;
-use super::report::{DeadLetters, Level, Problem, shortened};
-use crate::telemetry::findings::Shown;
+use super::report::{Level, Problem, shortened};
+use crate::output::Line;
+use crate::report::label;
+use crate::report::problems::{self, Detail};
+use crate::telemetry::metrics::Facts;
 
-/// A ready relay with more lag than this gets a warning. The alert rule for lag has the same threshold.
-const MAX_LAG_SECONDS: f64 = 60.0;
-
-/// Returns the problems, most urgent first. A cause comes before its symptoms.
-pub(super) fn collect(inputs: &Inputs<'_>) -> Vec<Problem> {
-    let facts = inputs.facts;
-    let mut reasons = [facts.reasons(), &facts.warnings()].concat();
+/// Returns the findings with the severities that `walpost status` gives them, and the state of an instance that is not
+/// ready for an expected reason.
+pub(super) fn collect(facts: &Facts<'_>) -> (Vec<Finding>, Option<String>) {
+    let mut findings = Vec::new();
+    let mut state = None;
+    for reason in [facts.reasons(), &facts.warnings()].concat() {
+        let advice = advice::for_reason(reason.code);
+        if advice.severity == Severity::Note {
+            state = Some(advice.title.to_lowercase());
+            findings.push(Finding { severity: Severity::Note, ..reason });
+        } else {
+            findings.push(Finding { severity: Severity::Error, ..reason });
+        }
+    }
     if facts.usage().and_then(|usage| usage.slot.as_ref()?.wal_status.as_deref()) == Some("unreserved") {
         let message = "PostgreSQL may remove WAL that the slot needs at its next checkpoint";
-        reasons.push(Finding::error(codes::SLOT_UNRESERVED, "", message, ""));
+        let hint = advice::for_reason(codes::SLOT_UNRESERVED).next_step;
+        findings.push(Finding::error(codes::SLOT_UNRESERVED, "", message, hint));
     }
-    let mut problems: Vec<Problem> = reasons.iter().map(|reason| explain(reason, inputs.has_details)).collect();
-    // A known cause, such as a missing topic, has better advice than the breaker's.
-    if facts.circuit_breaker() != "closed" && !problems.iter().any(has_known_cause) {
-        problems.push(from_advice(advice::CIRCUIT_OPEN));
+    findings.extend(facts.findings().into_iter().map(|shown| shown.finding));
+    (findings, state)
+}
+
+/// Replaces all text of a finding with constants, for a caller that may see only counts and codes.
+pub(super) fn without_details(finding: &Finding) -> Finding {
+    let own = advice::for_finding(finding);
+    let hidden = Finding::new(finding.severity, finding.code, "", own.title, own.next_step);
+    match advice::for_cause(finding) {
+        Some((code, cause)) => {
+            Finding { hint: cause.next_step.into(), ..hidden }.cause(format!("{code} {}", cause.title))
+        }
+        None => hidden,
     }
-    if facts.health().is_ready() && facts.behind_seconds() > Some(MAX_LAG_SECONDS) {
-        problems.push(from_advice(advice::LATE));
+}
+
+/// Returns the problems, the most urgent first.
+pub(super) fn describe(findings: &[Finding], has_details: bool) -> Vec<Problem> {
+    let mut described: Vec<Problem> = Vec::new();
+    for severity in [Severity::Error, Severity::Warning, Severity::Note] {
+        for problem in problems::arrange(findings, severity, Detail::Short) {
+            let lines = Vec::from_iter(problem.lines(label(severity), "status").into_iter().map(shortened_line));
+            // Without names, the problems of two tables read the same.
+            if described.iter().all(|known| known.lines != lines) {
+                described.push(with_title(problem.finding, lines, has_details));
+            }
+        }
     }
-    problems.sort_by_key(|problem| Reverse((problem.level, has_known_cause(problem))));
-    problems
+    described.sort_by_key(|problem| Reverse((problem.level, problem.codes.len())));
+    described
 }
 
-/// Returns the relay's findings, the most severe first.
-pub(super) fn findings(inputs: &Inputs<'_>) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for Shown { finding, .. } in inputs.facts.findings() {
-        problems.push(Problem {
-            codes: vec![finding.code.name().to_owned()],
-            message: inputs.has_details.then(|| text(&finding)),
-            ..from_advice(advice::for_finding(&finding))
-        });
+fn with_title(finding: &Finding, lines: Vec<Line>, has_details: bool) -> Problem {
+    let mut codes = vec![finding.code.name().to_owned()];
+    let mut advice: Advice = advice::for_finding(finding);
+    if let Some((code, of_cause)) = advice::for_cause(finding) {
+        codes.push(code.name().to_owned());
+        advice = of_cause;
     }
-    problems.sort_by_key(|problem| Reverse(problem.level));
-    problems
-}
-
-fn has_known_cause(problem: &Problem) -> bool {
-    problem.codes.len() > 1
-}
-
-fn explain(reason: &Finding, has_details: bool) -> Problem {
-    let mut codes = vec![reason.code.name().to_owned()];
-    let cause = advice::for_cause(reason);
-    codes.extend(cause.map(|(code, _)| code.name().to_owned()));
-    let advice = cause.map_or(advice::for_reason(reason.code), |(_, advice)| advice);
-    Problem { codes, message: has_details.then(|| text(reason)), ..from_advice(advice) }
-}
-
-fn text(finding: &Finding) -> String {
-    shortened(&Diagnostic::from(finding.clone()).without_code())
-}
-
-fn from_advice(advice: Advice) -> Problem {
     Problem {
-        level: match advice.severity {
+        level: match finding.severity {
             Severity::Note => Level::Info,
             Severity::Warning => Level::Warning,
             Severity::Error => Level::Error,
         },
-        codes: Vec::new(),
+        codes,
         title: advice.title.to_owned(),
-        message: None,
+        message: has_details.then(|| shortened(&Diagnostic::from(finding.clone()).without_code())),
         next_step: advice.next_step.to_owned(),
         runbook: format!("docs/runbook.md#{}", advice.anchor),
+        lines,
     }
 }
 
-/// Returns the overall level, and the state in one line.
-pub(super) fn summarize(problems: &[Problem], dead_letters: &DeadLetters, is_polling: bool) -> (Level, String) {
-    if let Some(worst) = problems.first() {
-        return (worst.level, worst.title.clone());
+fn shortened_line(line: Line) -> Line {
+    let mut text = Hint::default();
+    for part in line.text.parts() {
+        text = match part {
+            Part::Text(prose) => text.text(shortened(prose)),
+            Part::Walpost(arguments) => text.walpost(shortened(arguments)),
+            Part::Shell(command) | Part::Sql(command) => text.shell(shortened(command)),
+        };
     }
-    let activity = if is_polling { "Polling" } else { "Streaming" };
-    let plural = |count: u64| if count == 1 { "" } else { "s" };
-    match (dead_letters.open.unwrap_or(0), dead_letters.retrying.unwrap_or(0)) {
-        (0, 0) => (Level::Ok, format!("{activity} normally")),
-        (0, rows) => (Level::Warning, format!("{activity}, and retrying {rows} row{}", plural(rows))),
-        (open, _) => (Level::Warning, format!("{activity}, with {open} open row{} in the DLQ", plural(open))),
-    }
+    Line { text, ..line }
 }
 
 #[cfg(test)]
@@ -98,11 +104,18 @@ mod tests {
 
     #[test]
     fn known_cause_selects_the_next_step_without_revealing_the_message() {
-        let problem = explain(
-            &Finding::error(codes::ROWS_HELD, "", "a", "").cause("[topic_missing] no topic [private_name] exists"),
-            false,
-        );
+        let held = Finding::error(codes::ROWS_HELD, "private", "private", "private")
+            .cause("[topic_missing] no topic [private_name] exists");
+        let [problem] = &describe(&[without_details(&held), without_details(&held)], false)[..] else { panic!() };
         assert_eq!(problem.codes, ["rows_held", "topic_missing"]);
         assert!(problem.next_step.starts_with("Create the topic") && !format!("{problem:?}").contains("private"));
+    }
+
+    #[test]
+    fn deferred_events_are_titled_by_their_cause_and_need_no_replay() {
+        let deferred = Finding::error(codes::ROWS_DEFERRED, "", "a", "create it").cause("[topic_missing] b");
+        let problems = describe(std::slice::from_ref(&deferred), true);
+        assert_eq!(problems[0].title, "A topic is missing");
+        assert_eq!(problems[0].lines, Line::of_problem("problem", deferred));
     }
 }

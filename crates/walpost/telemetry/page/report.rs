@@ -1,8 +1,10 @@
 //! The JSON document behind the status page. `script.js` declares the same types.
 //!
-//! Names and text from users or servers appear only in [`Details`] and [`Problem::message`]. Payloads never appear.
+//! Names and text from users or servers appear only for a caller that gets the [`Details`]. Payloads never appear.
 
 use serde::{Deserialize, Serialize};
+
+use crate::output::Line;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
@@ -16,6 +18,16 @@ pub(crate) struct Report {
     /// The state in one line.
     pub(crate) summary: String,
     pub(crate) problems: Vec<Problem>,
+    /// The lines that `walpost status` has too: about failed events, about the relay, and about its notes.
+    #[serde(default)]
+    pub(crate) failed: Vec<Line>,
+    #[serde(default)]
+    pub(crate) overview: Vec<Line>,
+    #[serde(default)]
+    pub(crate) note: Option<Line>,
+    /// The events that are due, and go out by themselves. They include the deferred ones.
+    #[serde(default)]
+    pub(crate) waiting_events: Option<u64>,
     pub(crate) circuit_breaker: String,
     pub(crate) delivered_events: u64,
     pub(crate) oldest_pending_seconds: Option<f64>,
@@ -50,6 +62,9 @@ pub(crate) struct Problem {
     pub(crate) next_step: String,
     /// The path and anchor of the runbook entry.
     pub(crate) runbook: String,
+    /// The problem, its cause and its next step, in the words of `walpost status`.
+    #[serde(default)]
+    pub(crate) lines: Vec<Line>,
 }
 
 /// The charted values other than throughput. Each is `None` while it is unknown.
@@ -115,8 +130,14 @@ pub(crate) struct Listing {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FailedRow {
     pub(crate) id: i64,
-    /// The same as in `walpost dlq list`.
+    /// The same as in `walpost dlq list --json`.
     pub(crate) state: String,
+    /// The same as in the table of `walpost dlq list`.
+    #[serde(default)]
+    pub(crate) state_name: String,
+    /// Whether it is deferred or retrying, and so needs no decision.
+    #[serde(default)]
+    pub(crate) leaves_by_itself: bool,
     pub(crate) age_seconds: Option<u64>,
     /// The topic, or else the value that selects it.
     pub(crate) destination: Option<String>,

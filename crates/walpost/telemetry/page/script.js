@@ -6,15 +6,18 @@
  * @typedef {"ok" | "info" | "warning" | "error"} Level
  * @typedef {{lag_seconds: ?number, retained_wal_bytes: ?number, pending_events: ?number}} Gauges
  * @typedef {{age_seconds: number, events_per_second: number, gauges: Gauges}} Point
+ * @typedef {{text?: string, walpost?: string, shell?: string, sql?: string}} Part
+ * @typedef {{label: string, text: Part[]}} Line
  * @typedef {{level: Level, codes: string[], title: string, message: ?string, next_step: string,
- *   runbook: string}} Problem
+ *   runbook: string, lines: Line[]}} Problem
  * @typedef {{name: string, events: number, events_per_second: number, bytes_per_second: number}} Topic
  * @typedef {{id: number, state: string, age_seconds: ?number, destination: ?string, key: ?string,
- *   reason: ?string}} FailedRow
+ *   reason: ?string, state_name: string, leaves_by_itself: boolean}} FailedRow
  * @typedef {{relay: string, database: string, slot: ?string, topics: Topic[], topic_count: number,
  *   failed_rows: ?{rows: FailedRow[], error: ?string}}} Details
  * @typedef {{version: string, mode: "wal" | "poll", uptime_seconds: number, state: string, level: Level,
  *   summary: string, problems: Problem[], circuit_breaker: string, delivered_events: number,
+ *   failed: Line[], overview: Line[], waiting_events: ?number,
  *   oldest_pending_seconds: ?number, gauges: Gauges, history: Point[], details: ?Details,
  *   dead_letters: {open: ?number, parked_keys: ?number, retrying: ?number}}} StatusReport
  * @typedef {Node | string | null} Child
@@ -48,6 +51,16 @@ const prose = (text) => text.split("`").map((part, index) => (index % 2 ? elemen
 
 /** @param {string} text */
 const note = (text) => element("p", "muted", ...prose(text));
+
+/** @param {Part} part */
+function linePart(part) {
+  if (part.text !== undefined) return part.text;
+  return element("code", "", part.shell ?? part.sql ?? `walpost ${part.walpost}`);
+}
+
+/** Formats the lines that `walpost status` prints too. @param {Line[]} lines */
+const labelled = (lines) =>
+  lines.flatMap(({ label, text }) => [element("dt", "", label), element("dd", label, ...text.map(linePart))]);
 
 /**
  * Replaces an element's children. Unchanged nodes stay, so that a refresh does not clear the reader's selection.
@@ -147,12 +160,12 @@ function charts(report) {
   /** @type {Chart[]} */
   const all = [
     {
-      name: "throughput", title: "Throughput", format: count, floor: 10, unit: "delivered/s",
+      name: "throughput", title: "Throughput", format: count, floor: 10, unit: "events/s",
       read: (point) => point.events_per_second,
     },
     { name: "lag", title: "Lag", format: duration, floor: 0.2, read: (point) => point.gauges.lag_seconds },
     report.mode === "poll"
-      ? { name: "backlog", title: "Pending rows", format: count, floor: 10, read: (p) => p.gauges.pending_events }
+      ? { name: "backlog", title: "Pending events", format: count, floor: 10, read: (p) => p.gauges.pending_events }
       : {
           name: "backlog", title: "Retained WAL", format: bytes, floor: 2 ** 20,
           read: (point) => point.gauges.retained_wal_bytes,
@@ -163,28 +176,23 @@ function charts(report) {
 
 /** @param {StatusReport} report */
 function totals(report) {
-  /** @param {string} title @param {string} value @param {string} [level] */
-  const total = (title, value, level = "") => element("div", "", element("dt", "", title), element("dd", level, value));
-  const { open, parked_keys } = report.dead_letters;
-  const breaker = report.circuit_breaker;
+  /** @param {string} title @param {string} value */
+  const total = (title, value) => element("div", "", element("dt", "", title), element("dd", "", value));
   return [
-    total("Delivered since start", count(report.delivered_events)),
-    total("Pending events", known(report.gauges.pending_events, (events) => count(Math.round(events)))),
-    total("Oldest pending event", known(report.oldest_pending_seconds, duration)),
-    total("Open dead letters", known(open, count), open ? "warning" : ""),
-    total("Parked keys", known(parked_keys, count)),
-    total("Circuit breaker", breaker.replace("_", "-"), breaker === "closed" ? "ok" : "error"),
+    total("Published since start", count(report.delivered_events)),
+    total("Waiting events", known(report.waiting_events, count)),
   ];
 }
 
 /** @param {Problem} problem */
 function problemCard(problem) {
+  const manual = `walpost man --read ${problem.runbook.replace("docs/", "").replace(".md", "")}`;
+  const lines = [...problem.lines, { label: "manual", text: [{ shell: manual }] }];
   return element(
     "section",
     `card problem ${problem.level}`,
-    element("h2", "", problem.title, ...problem.codes.map((code) => element("code", "", code))),
-    problem.message === null ? null : element("p", "muted", problem.message),
-    element("p", "", element("b", "", "Next step: "), ...prose(`${problem.next_step} See \`${problem.runbook}\`.`)),
+    element("h2", "", element("span", "", ...prose(problem.title))),
+    element("dl", "lines", ...labelled(lines)),
   );
 }
 
@@ -208,24 +216,25 @@ function topics(details) {
 /** @param {FailedRow} row */
 function failedRow(row) {
   const facts = [
+    row.state_name,
     row.destination,
     row.key === null ? null : `key ${row.key}`,
     row.age_seconds === null ? null : `${duration(Math.max(1, row.age_seconds))} ago`,
-    { replay: "marked for replay", drop: "marked to be dropped", retrying: "retrying" }[row.state] ?? null,
   ];
   const heading = element("span", "muted", facts.filter((fact) => fact !== null).join(" · "));
   return element("div", "failed", element("b", "", `#${row.id}`), heading, element("p", "", row.reason));
 }
 
-/** @param {StatusReport} report */
-function deadLetters({ dead_letters: { open, retrying }, details }) {
-  if (!open && !retrying) return [note(open === null ? "Unknown: this instance has not read the DLQ." : "None.")];
+/** Returns the card of the events that need a decision, if there are any. @param {StatusReport} report */
+function failedEvents({ failed, details }) {
+  if (failed.length === 0) return [];
   const listing = details?.failed_rows;
+  const rows = listing?.rows.filter((row) => !row.leaves_by_itself) ?? [];
   const list = listing
-    ? element("div", "rows", listing.error && element("p", "", listing.error), ...listing.rows.map(failedRow))
+    ? element("div", "rows", listing.error && element("p", "", listing.error), ...rows.map(failedRow))
     : note(details ? "Loading…" : HIDDEN);
-  const step = "List them with `walpost dlq list`, fix the cause, and run `walpost dlq replay --id ID --yes`.";
-  return [list, element("p", "footer", element("b", "", "Next step: "), ...prose(step))];
+  const heading = element("h2", "", "Events need a decision");
+  return [element("section", "card problem warning", heading, element("dl", "lines", ...labelled(failed)), list)];
 }
 
 /** @param {Level} level @param {string} summary @param {string} detail */
@@ -239,20 +248,18 @@ function showState(level, summary, detail) {
 /** @param {StatusReport} report */
 function showReport(report) {
   const { details } = report;
-  const identity = [
-    details && `relay ${details.relay}`,
-    details && `database ${details.database}`,
-    details?.slot && `slot ${details.slot}`,
-    report.mode === "poll" ? "poll mode" : "WAL mode",
-  ];
   const uptime = duration(Math.max(1, report.uptime_seconds));
-  showState(report.level, report.summary, `Up ${uptime} · version ${report.version}`);
-  update(byId("identity"), [element("span", "", identity.filter(Boolean).join(" · "))]);
-  update(byId("problems"), report.problems.map(problemCard));
+  const summary = report.summary.charAt(0).toUpperCase() + report.summary.slice(1);
+  showState(report.level, summary, `Up ${uptime} · version ${report.version}`);
+  update(byId("identity"), details ? [element("span", "", `database ${details.database}`)] : []);
+  update(byId("overview"), labelled(report.overview));
+  /** @param {Level} level */
+  const cards = (level) => report.problems.filter((problem) => problem.level === level).map(problemCard);
+  update(byId("problems"), [...cards("error"), ...failedEvents(report), ...cards("warning")]);
+  update(byId("notes"), cards("info"));
   update(byId("charts"), charts(report));
   update(byId("totals"), totals(report));
   update(byId("topics"), topics(details));
-  update(byId("dead-letters"), deadLetters(report));
   byId("data").classList.remove("stale");
   byId("data").hidden = false;
   byId("login").hidden = true;
@@ -262,6 +269,7 @@ function showReport(report) {
 function showLogin(wasRejected) {
   showState(wasRejected ? "error" : "info", wasRejected ? "The token is wrong" : "Enter the token", "");
   update(byId("problems"), []);
+  update(byId("overview"), []);
   byId("data").hidden = true;
   byId("login").hidden = false;
   byId("token").focus();
@@ -272,6 +280,7 @@ function showUnreachable(lastResponse) {
   const since = lastResponse ? `The data below is from ${lastResponse.toLocaleString()}. ` : "";
   showState("error", "The relay does not respond", `${since}Retrying. Check the process, or run \`walpost status\`.`);
   update(byId("problems"), []);
+  update(byId("overview"), []);
   byId("data").classList.add("stale");
   byId("login").hidden = true;
 }

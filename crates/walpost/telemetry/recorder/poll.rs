@@ -80,6 +80,7 @@ impl Recorder {
             retrying_rows,
             oldest_pending: report.sweep.map(|_| report.oldest_pending),
         });
+        self.status.measurements().dlq.failed = report.sweep.map_or(0, |sweep| sweep.dead);
         let mut snapshot = self.status.lock();
         if snapshot.link.is_some() {
             snapshot.down_since = now;

@@ -183,6 +183,13 @@ impl Session {
         self.dispatcher.dlq.open_count()
     }
 
+    /// Unstable. Returns how many of the open dead letters have failed, and are neither parked nor deferred.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn failed_dead_letters(&self) -> u64 {
+        self.dispatcher.dlq.failed_count()
+    }
+
     /// Returns why delivery is stalled, if it is.
     #[must_use]
     pub fn stall_reason(&self) -> Option<&Failure> {

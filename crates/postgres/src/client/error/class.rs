@@ -2,6 +2,8 @@
 //!
 //! An unknown SQLSTATE is classified as [`Class::Unforeseen`], which is retried and reported.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use walpost_core::internal::hint::command;
 
 use super::{Error, Phase, ServerError};
@@ -27,15 +29,27 @@ const SET_PASSWORD: &str =
     "set the password in source.password_file, source.url, PGPASSWORD, or the password file that PGPASSFILE names";
 const POOLER: &str = "the connection goes through a pooler: point source.url directly at PostgreSQL, or use poll mode";
 
-const CHECK_LOGIN: &str = "check the user in source.url and its password (source.password_file and \
-     source.password_command take precedence over PGPASSWORD), and the pg_hba.conf line for this user, host and \
-     database. With source.aws_iam, check the region, the policy's rds-db:connect and the membership in rds_iam";
+const CHECK_LOGIN: &str = "check the user in source.url, and the pg_hba.conf line for this user, host and database";
+const CHECK_PASSWORD: &str = "check the user in source.url and its password; source.password_file and \
+     source.password_command take precedence over PGPASSWORD";
+const CHECK_IAM: &str =
+    "check the user in source.url and its membership in rds_iam, the region, and the policy's rds-db:connect";
 const GIVE_CREDENTIALS: &str = "give walpost an IAM role, or set AWS_PROFILE or an access key";
 const CHECK_COMMAND: &str = "run source.password_command by hand as walpost's user; it must print only the password";
 const CHECK_METHOD: &str = "change the method in pg_hba.conf, or allow it in require_auth or PGREQUIREAUTH";
 /// The remedies of all errors that prevent a login.
-const LOGIN_REMEDIES: [&str; 8] =
-    [GIVE_CREDENTIALS, CHECK_TLS, USE_SCRAM, ENABLE_BINDING, SET_PASSWORD, CHECK_LOGIN, CHECK_COMMAND, CHECK_METHOD];
+const LOGIN_REMEDIES: [&str; 10] = [
+    CHECK_PASSWORD,
+    CHECK_IAM,
+    GIVE_CREDENTIALS,
+    CHECK_TLS,
+    USE_SCRAM,
+    ENABLE_BINDING,
+    SET_PASSWORD,
+    CHECK_LOGIN,
+    CHECK_COMMAND,
+    CHECK_METHOD,
+];
 
 /// How the caller should handle an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -90,6 +104,17 @@ impl Error {
     }
 }
 
+/// Whether this process logs in with IAM tokens. A server's refusal does not say what kind of password it has refused.
+static USES_TOKENS: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn note_token_login() {
+    USES_TOKENS.store(true, Ordering::Relaxed);
+}
+
+fn uses_tokens() -> bool {
+    USES_TOKENS.load(Ordering::Relaxed)
+}
+
 /// Classifies an SQLSTATE (Appendix A of PostgreSQL's manual) by its full code, or else by its two-character class.
 fn classify(phase: Phase, error: &ServerError) -> Class {
     let Some(sqlstate) = error.sqlstate.as_deref() else { return Class::Unforeseen };
@@ -99,6 +124,8 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
     match sqlstate {
         // admin_shutdown, crash_shutdown, cannot_connect_now
         "57P01" | "57P02" | "57P03" => Class::ShuttingDown,
+        "28P01" | "28000" if uses_tokens() && !error.message.contains("pg_hba.conf") => Class::NeedsOperator(CHECK_IAM),
+        "28P01" => Class::NeedsOperator(CHECK_PASSWORD),
         "55006" if phase == Phase::Query => Class::Transient,
         "55006" => Class::SlotBusy,
         "55000" if error.message.contains("wal_level") => Class::NeedsOperator(

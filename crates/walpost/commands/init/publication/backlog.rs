@@ -44,7 +44,7 @@ pub(super) async fn check(
                 "another program is reading the slot \"{slot}\", and may ignore the rows of {table} once they have that \
                  name"
             );
-            let hint = Hint::new("give the relay a publication of its own, as docs/handover.md shows");
+            let hint = Hint::new("give the relay a publication of its own, as `walpost man --read handover` shows");
             return Err(refusal(codes::PUBLICATION_SHARED, cause, hint));
         }
         if added_outboxes::records(sql, settings).was_written(&table).await? {

@@ -1,11 +1,10 @@
-//! Formats one report as lines of text. The caller escapes them.
+//! Puts the lines of the relay's report in the order of `walpost status`, and adds the charts and the busiest topics.
 
 use indicatif::HumanBytes;
-use std::time::Duration;
 
-use crate::commands::dlq::age;
-use crate::hint::command;
-use crate::telemetry::page::report::{Details, Gauges, Level, Point, Report, Topic};
+use crate::commands::dlq::printable;
+use crate::output::Line;
+use crate::telemetry::page::report::{Details, Gauges, Level, Point, Problem, Report, Topic};
 
 /// The number of points in a chart, which covers 80 seconds.
 const CHART_WIDTH: usize = 40;
@@ -14,77 +13,55 @@ const CHART_WIDTH: usize = 40;
 const MAX_TOPICS: usize = 5;
 const MAX_FAILED_ROWS: usize = 3;
 
-pub(super) fn lines(report: &Report) -> Vec<String> {
-    let level = match report.level {
-        Level::Ok | Level::Info => "",
-        Level::Warning => "WARNING: ",
-        Level::Error => "ERROR: ",
-    };
-    let state = format!("{level}{}", report.summary);
-    let mut lines = vec![labelled("state", &state), labelled("relay", &identity(report))];
-    for problem in &report.problems {
-        let text = problem.message.as_ref().unwrap_or(&problem.title);
-        lines.push(match problem.codes.first() {
-            Some(code) => labelled("problem", &format!("[{code}] {text}")),
-            None => labelled("note", text),
-        });
-        let next_step = format!("{} See {}", problem.next_step, problem.runbook);
-        lines.push(labelled("next step", &next_step));
+pub(super) fn lines(report: &Report) -> Vec<Line> {
+    let of_level = |level| report.problems.iter().filter(move |problem| problem.level == level).flat_map(problem_lines);
+    let mut lines = vec![Line::new("status", &report.summary)];
+    lines.extend(of_level(Level::Error));
+    lines.extend(report.failed.iter().cloned());
+    if let Some(details) = &report.details {
+        lines.extend(failed_rows(details));
     }
-    lines.extend(measurements(report));
+    lines.extend(of_level(Level::Warning));
+    lines.extend(report.overview.iter().cloned());
+    lines.extend(report.note.clone());
+    lines.extend(charts(report));
     match &report.details {
         Some(details) => lines.extend(topics(details)),
-        None => lines.push(labelled("note", "names and messages are hidden; to see them, set http.token")),
+        None => lines.push(Line::new("note", "names and messages are hidden; to see them, set http.token")),
     }
-    lines.extend(dead_letters(report));
     lines
 }
 
-fn identity(report: &Report) -> String {
-    let mode = report.mode.replace("wal", "WAL");
-    let uptime = age(Duration::from_secs(report.uptime_seconds));
-    let process = format!("walpost {}, {mode} mode, up {uptime}", report.version);
-    match &report.details {
-        Some(details) => format!("{}, {process}", details.relay),
-        None => process,
+fn problem_lines(problem: &Problem) -> Vec<Line> {
+    if !problem.lines.is_empty() {
+        return problem.lines.clone();
     }
+    // An earlier release sends only these parts.
+    let message = problem.message.as_ref().unwrap_or(&problem.title);
+    vec![Line::new("problem", printable(message)), Line::new("hint", printable(&problem.next_step))]
 }
 
-pub(super) fn labelled(label: &str, text: &str) -> String {
-    let label = format!("{label}:");
-    let line = format!("{label:<17}{text}");
-    line.trim_end().to_owned()
-}
-
-fn measurements(report: &Report) -> Vec<String> {
+fn charts(report: &Report) -> Vec<Line> {
     let first_point = report.history.len().saturating_sub(CHART_WIDTH);
     let recent = &report.history[first_point..];
     let mut lines = Vec::new();
     let mut chart = |label: &str, current: Option<String>, read: fn(&Point) -> Option<f64>| {
-        let current = current.as_deref().unwrap_or("unknown");
+        let Some(current) = current else { return };
         let values: Vec<_> = recent.iter().map(read).collect();
-        lines.push(labelled(label, &format!("{current:<18}{}", sparkline(&values))));
+        lines.push(Line::new(label, format!("{current:<18}{}", sparkline(&values))));
     };
     let Gauges { lag_seconds, retained_wal_bytes, pending_events } = report.gauges;
     let throughput = recent.last().map(|point| rate(point.events_per_second));
-    chart("throughput", throughput, |point| Some(point.events_per_second));
+    chart("rate", throughput, |point| Some(point.events_per_second));
     let lag = lag_seconds.map(|seconds| format!("{seconds:.2} s"));
     chart("lag", lag, |point| point.gauges.lag_seconds);
     if report.mode == "poll" {
         let rows = pending_events.map(|rows| format!("{rows:.0}"));
-        chart("pending rows", rows, |point| point.gauges.pending_events);
+        chart("pending", rows, |point| point.gauges.pending_events);
     } else {
         let size = retained_wal_bytes.map(|size| HumanBytes(size).to_string());
-        chart("retained WAL", size, |point| Some(point.gauges.retained_wal_bytes? as f64));
+        chart("retained", size, |point| Some(point.gauges.retained_wal_bytes? as f64));
     }
-    let mut delivered = format!("{} events", report.delivered_events);
-    if let Some(seconds) = report.oldest_pending_seconds
-        && seconds > 0.0
-    {
-        delivered += &format!("; the oldest pending event is {seconds:.1} s old");
-    }
-    lines.push(labelled("delivered", &delivered));
-    lines.push(labelled("circuit breaker", &report.circuit_breaker.replace('_', "-")));
     lines
 }
 
@@ -110,40 +87,29 @@ fn bar(fraction: f64) -> char {
     ' '
 }
 
-fn topics(details: &Details) -> Vec<String> {
+fn topics(details: &Details) -> Vec<Line> {
     let mut lines = Vec::new();
     for Topic { name, events_per_second, .. } in details.topics.iter().take(MAX_TOPICS) {
         let rate = rate(*events_per_second);
-        lines.push(labelled("topic", &format!("{rate:<18}read for {name}")));
+        lines.push(Line::new("topic", format!("{rate:<18}read for {}", printable(name))));
     }
     let others = details.topic_count.saturating_sub(MAX_TOPICS);
     if others > 0 {
-        lines.push(labelled("topic", &format!("and {others} more")));
+        lines.push(Line::new("topic", format!("and {others} more")));
     }
     lines
 }
 
-fn dead_letters(report: &Report) -> Vec<String> {
-    let counts = &report.dead_letters;
-    if !counts.exist() {
-        let state = if counts.open.is_some() { "none" } else { "unknown" };
-        return vec![labelled("dead letters", state)];
-    }
-    let mut summary = format!("{} open", counts.open.unwrap_or_default());
-    if let Some(rows) = counts.retrying {
-        summary += &format!(", {rows} retrying");
-    }
-    let keys = counts.parked_keys.unwrap_or_default();
-    summary += &format!(", keys blocked: {keys}; run: {}", command("dlq list"));
-    let mut lines = vec![labelled("dead letters", &summary)];
-    let Some(Details { failed_rows: Some(listing), .. }) = &report.details else { return lines };
+fn failed_rows(details: &Details) -> Vec<Line> {
+    let Some(listing) = &details.failed_rows else { return Vec::new() };
+    let mut lines = Vec::new();
     if let Some(error) = &listing.error {
-        lines.push(labelled("problem", error));
+        lines.push(Line::new("warning", printable(error)));
     }
-    for row in listing.rows.iter().take(MAX_FAILED_ROWS) {
+    for row in listing.rows.iter().filter(|row| !row.leaves_by_itself).take(MAX_FAILED_ROWS) {
         let key = row.key.as_deref().unwrap_or("-");
         let reason = row.reason.as_deref().unwrap_or("-");
-        lines.push(labelled("failed row", &format!("{}, key {key}: {reason}", row.id)));
+        lines.push(Line::new("event", printable(&format!("{}, key {key}: {reason}", row.id))));
     }
     lines
 }

@@ -127,6 +127,7 @@ impl Conversion<'_> {
             extensions.table = (*input != Input::Pattern).then(|| table.clone());
         }
         extensions.requires_reference = requires_reference;
+        extensions.option_keys = super::router_options::option_keys(section);
         let has_ids = file.sink.r#type.value.is_some_and(|sink| !["kafka", "stdout", "null"].contains(&sink.word()));
         extensions.id_is_unique = section.id_is_unique.value && has_ids;
         let default_headers = (layout == Layout::Walpost).then(|| "headers".to_owned());

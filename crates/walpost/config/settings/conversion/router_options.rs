@@ -22,6 +22,24 @@ const WALPOST_DEFAULTS: [(&str, &str); 6] = [
     ("table.field.additional.missing", "ignore"),
 ];
 
+/// The options that select a column, and walpost's own key for each.
+const COLUMN_KEYS: [(&str, &str); 6] = [
+    ("table.field.event.id", "id_column"),
+    ("table.field.event.key", "key_column"),
+    ("table.field.event.payload", "payload_column"),
+    ("route.by.field", "route_column"),
+    ("route.by.field or outbox.type_column", "route_column or type_column"),
+    // Without the option, only `type_header` places a column that must exist.
+    (PLACEMENT, "type_column"),
+];
+
+/// Returns the keys that a message names in place of the options that the section lacks.
+pub(super) fn option_keys(section: &raw::Outbox) -> Vec<(&'static str, &'static str)> {
+    let is_in_file =
+        |option: &str| section.router.value.0.iter().any(|given| option.split(' ').next() == Some(&given.name));
+    COLUMN_KEYS.into_iter().filter(|(option, _)| !is_in_file(option)).collect()
+}
+
 impl Conversion<'_> {
     pub(super) fn router_options(&mut self, section: &raw::Outbox, layout: Layout, type_column: &str) -> Vec<Property> {
         let mut options = section.router.value.0.clone();

@@ -205,7 +205,12 @@ fn broker_sinks_keep_their_addresses_and_lose_their_secrets() {
         ),
         ("redis", "address=rediss://h:7", r#"redis rediss://h:7 (stream "{topic}")"#, "url = "),
         ("sqs", "queue.url=https://h/1/q region=r credentials.profile=p", "sqs https://h/1/q", r#"profile = "p""#),
-        ("sns", "topic.arn.prefix=arn:aws:sns:r:1: region=r", "sns arn:aws:sns:r:1:{topic}", "docs/aws.md"),
+        (
+            "sns",
+            "topic.arn.prefix=arn:aws:sns:r:1: region=r",
+            "sns arn:aws:sns:r:1:{topic}",
+            "`walpost man --read aws`",
+        ),
     ] {
         let options: String = options.split(' ').map(|option| format!("debezium.sink.{sink}.{option}\n")).collect();
         let imported = import(&format!("{}debezium.sink.type={sink}\n{options}", server()));

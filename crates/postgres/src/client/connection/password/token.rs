@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::connection::{ConnectionSettings, Endpoint, Host};
-use crate::client::error::Error;
+use crate::client::error::{Error, note_token_login};
 
 type PendingToken = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
 
@@ -46,6 +46,7 @@ impl Tokens {
         let Host::Name(host) = &endpoint.host else {
             return Err(Error::LoginToken { reason: "a Unix socket has no host name".to_owned() });
         };
+        note_token_login();
         let request = TokenRequest { host: host.clone(), port: endpoint.port, user: user.to_owned(), timeout };
         (self.get)(request).await.map_err(|reason| Error::LoginToken { reason })
     }

@@ -1,0 +1,57 @@
+//! Recognizes findings that say the same about different tables or topics.
+
+use walpost_core::internal::Finding;
+
+/// The number of names that stand for a long list.
+const EXAMPLES: usize = 3;
+
+/// Returns the first names, and the number of the others.
+pub(crate) fn first_few(names: &[String]) -> String {
+    match names.split_at_checked(EXAMPLES) {
+        Some((first, rest)) if rest.len() > 1 => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+/// Returns what a finding says without its names and numbers. One code can have several messages and causes, and none
+/// of those may hide another.
+pub(crate) fn gist(finding: &Finding) -> String {
+    let text = finding.message_with_cause();
+    let mut gist = finding.code.to_string();
+    for code in finding.codes_of_cause() {
+        gist += &code.to_string();
+    }
+    let names: Vec<&str> = finding.subject.split(|character: char| !character.is_alphanumeric()).collect();
+    for word in text.split_whitespace() {
+        let word = word.trim_end_matches([',', ':', ';', '.']);
+        if word.chars().all(char::is_alphabetic) && !names.contains(&word) {
+            gist.push(' ');
+            // A count decides between singular and plural.
+            gist += word.trim_end_matches('s');
+        }
+    }
+    gist
+}
+
+#[cfg(test)]
+mod tests {
+    use walpost_core::internal::codes;
+
+    use super::*;
+
+    #[test]
+    fn gist_ignores_names_and_numbers_but_not_words_or_causes() {
+        let of = |subject: &str, message: &str| Finding::warning(codes::DESTINATION_UNSAFE, subject, message, "");
+        let first = of("outbox acme.outbox", "the schema acme has 1 trigger on acme.outbox");
+        assert_eq!(gist(&first), gist(&of("outbox zeta.outbox", "the schema zeta has 20 triggers on zeta.outbox")));
+        assert_ne!(gist(&first), gist(&of("outbox zeta.outbox", "the schema zeta has 1 rule on zeta.outbox")));
+        assert_ne!(gist(&first.clone().cause("[topic_missing]")), gist(&first.cause("[topic_not_authorized]")));
+    }
+
+    #[test]
+    fn long_list_ends_in_a_count() {
+        let names = |count: u32| Vec::from_iter((1..=count).map(|number| number.to_string()));
+        assert_eq!(first_few(&names(4)), "1, 2, 3, 4");
+        assert_eq!(first_few(&names(500)), "1, 2, 3 and 497 more");
+    }
+}

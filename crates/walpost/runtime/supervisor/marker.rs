@@ -1,0 +1,74 @@
+//! Leaves a trace of a stop that was not clean, so that the next start can explain the duplicates that follow.
+//!
+//! The marker only serves the log, so a failure to write it never stops delivery.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{sleep, timeout};
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::time::Timestamp;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::publisher;
+
+use crate::runtime::signals::within_deadline;
+use crate::telemetry::events;
+use crate::telemetry::log::instance;
+
+/// An instance clears its marker after it has released the slot, so its successor gives it this long.
+const HANDOVER_TIME: Duration = Duration::from_millis(1500);
+
+/// How long a stopping relay waits for the database.
+const CLEAR_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The marker of one session.
+pub(super) struct Marker {
+    source: String,
+    /// Sets it, and reports that of an earlier instance.
+    task: JoinHandle<()>,
+}
+
+impl Marker {
+    /// Sets the marker in the background. `since` is the commit time at the checkpoint.
+    pub(super) fn set(sql: &Arc<sql::Session>, source: String, since: Option<Timestamp>) -> Self {
+        let sql = Arc::clone(sql);
+        let name = source.clone();
+        let task = spawn_local(async move { log_failure(set_and_report(&sql, &name, since).await) });
+        Self { source, task }
+    }
+
+    /// Clears the marker after a session that has left nothing to send again.
+    pub(super) async fn clear(mut self, sql: &sql::Session) {
+        let clear = async {
+            let _ = (&mut self.task).await;
+            log_failure(publisher::mark_stopped(sql, &self.source, instance()).await);
+        };
+        let _ = timeout(within_deadline(CLEAR_TIMEOUT), clear).await;
+    }
+}
+
+/// The task must not keep the session open, which would delay a shutdown of the server.
+impl Drop for Marker {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn set_and_report(sql: &sql::Session, source: &str, since: Option<Timestamp>) -> Result<(), PostgresError> {
+    if !publisher::mark_running(sql, source, instance()).await? {
+        return Ok(());
+    }
+    sleep(HANDOVER_TIME).await;
+    if let Some(previous) = publisher::take_other_markers(sql, source, instance()).await? {
+        events::unclean_stop(&previous, since);
+    }
+    Ok(())
+}
+
+fn log_failure(outcome: Result<(), PostgresError>) {
+    if let Err(error) = outcome {
+        tracing::debug!(reason = chain(&error), "cannot record whether this instance is running");
+    }
+}

@@ -1,0 +1,283 @@
+//! Chooses which log events a person reads, and in which words.
+//!
+//! One outage causes many events, in several parts of the relay and at each retry. The reader gets its cause once, a
+//! reminder each minute, and a line when it has ended.
+
+use std::time::{Duration, Instant};
+
+use tracing::Level;
+use walpost_core::internal::codes::{self, Code, Nature};
+use walpost_core::internal::rows::Name;
+use walpost_core::internal::{Finding, Hint, deferral, leading_code};
+
+use super::event::Event;
+use crate::output::Problem;
+use crate::report::{self, repeats};
+use crate::telemetry::closed_route;
+
+/// How long a problem is not told again.
+const SILENCE: Duration = Duration::from_mins(1);
+
+/// How many events, tables or topics get an entry of their own for one cause within that time.
+const MAX_SUBJECTS: usize = 3;
+
+/// The events that a later one explains better, or that are about walpost's own workings.
+const UNTOLD: [Code; 7] = [
+    codes::STREAM_SUMMARY,
+    codes::LEASES_CHANGED,
+    codes::RECORD_REFUSED,
+    codes::RECORDS_RETRIED,
+    codes::KAFKA_CLIENT_ADDED,
+    codes::KAFKA_CLIENTS_CLOSED,
+    codes::CREATING,
+];
+
+/// The events that end an outage, after which its cause is news again.
+const RECOVERIES: [Code; 6] = [
+    codes::STREAMING,
+    codes::POLLING,
+    codes::POLLING_RESUMED,
+    codes::DELIVERY_RESUMED,
+    codes::KAFKA_RECOVERED,
+    codes::WAIT_ENDED,
+];
+
+/// The fields that say which of the user's things an event is about, or how many.
+const SHOWN_FIELDS: [&str; 9] =
+    ["table", "partition", "topic", "rows", "events", "sent", "dropped", "failed", "filter"];
+
+#[derive(Debug, Default)]
+pub(super) struct Story {
+    page_address: Option<String>,
+    has_been_ready: bool,
+    is_standing_by: bool,
+    told: Vec<Told>,
+}
+
+#[derive(Debug)]
+struct Told {
+    /// The innermost cause.
+    cause: Code,
+    subject: String,
+    at: Instant,
+}
+
+impl Story {
+    /// Returns the lines for an event, unless the reader needs none.
+    pub(super) fn tell(&mut self, event: &Event, now: Instant) -> Option<Hint> {
+        if matches!(event.level, Level::DEBUG | Level::TRACE) {
+            let is_shown = |name: &str| !["message", "code"].contains(&name);
+            return Some(format!("debug: {}{}", event.text("message"), fields(event, is_shown)).into());
+        }
+        let Some(code) = event.code() else { return Some(plain(event).into()) };
+        if UNTOLD.contains(&code) {
+            return None;
+        }
+        self.told.retain(|told| now.duration_since(told.at) < SILENCE);
+        if RECOVERIES.contains(&code) && self.has_been_ready {
+            self.told.clear();
+        }
+        match code {
+            codes::STARTING => Some(starting(event).into()),
+            codes::HTTP_LISTENING => {
+                self.page_address = Some(event.text("address").replace("0.0.0.0", "127.0.0.1"));
+                None
+            }
+            codes::STREAMING | codes::POLLING => Some(self.ready().into()),
+            codes::STANDING_BY if !event.is_problem() => {
+                self.is_standing_by = true;
+                Some("standing by, because another instance is publishing".into())
+            }
+            codes::LOG_LEVEL_CHANGED => Some(plain(event).into()),
+            codes::DLQ_ENTRY_SENT | codes::DLQ_ENTRY_DROPPED => {
+                // A replay of many events ends with a summary.
+                let is_first = self.told.iter().all(|told| told.cause != code);
+                if is_first {
+                    self.told.push(Told { cause: code, subject: String::new(), at: now });
+                }
+                is_first.then(|| plain(event).into())
+            }
+            _ if event.is_problem() => self.problem(event, code, now),
+            _ => Some(plain(event).into()),
+        }
+    }
+
+    fn ready(&mut self) -> String {
+        let was_standing_by = std::mem::take(&mut self.is_standing_by);
+        if std::mem::replace(&mut self.has_been_ready, true) && !was_standing_by {
+            return "connected again".to_owned();
+        }
+        let state = if was_standing_by { "took over" } else { "ready" };
+        match self.page_address.take() {
+            Some(address) => format!("{state}; the status page is at http://{address}"),
+            None => state.to_owned(),
+        }
+    }
+
+    fn problem(&mut self, event: &Event, code: Code, now: Instant) -> Option<Hint> {
+        let reason = event.text("reason");
+        let causes = Vec::from_iter(codes::in_message(reason).map(|entry| entry.code));
+        let cause = causes.last().copied().unwrap_or(code);
+        // The failed event before it has an entry, and `walpost status` counts the parked ones.
+        if cause == codes::DLQ_PARKED {
+            return None;
+        }
+        let is_summary = [codes::DELIVERY_STALLED, codes::ROWS_DEFERRED, codes::POLL_ROWS_RETRYING].contains(&code);
+        if is_summary && self.told.iter().any(|told| causes.contains(&told.cause)) {
+            return None;
+        }
+        let finding = finding(event, code);
+        let subject = subject(event, &finding, cause);
+        let mut earlier = self.told.iter().filter(|told| told.cause == cause);
+        let count = earlier.clone().count();
+        if count > MAX_SUBJECTS || earlier.any(|told| told.subject == subject) {
+            return None;
+        }
+        self.told.push(Told { cause, subject, at: now });
+        let label = if event.level == Level::ERROR { "error" } else { "warning" };
+        if count == MAX_SUBJECTS {
+            let more = Hint::new(format!("{label}: {cause} there are more like these"));
+            return Some(more.also("to see them, run: ").walpost(if has_failed(event) {
+                "dlq list"
+            } else {
+                "status"
+            }));
+        }
+        Some(Problem::new(label, finding).into_text())
+    }
+}
+
+fn starting(event: &Event) -> String {
+    let outboxes = Vec::from_iter(event.text("outboxes").split(", ").map(str::to_owned));
+    let destination = report::destination(event.text("sink"));
+    format!("walpost {} publishes {} to {destination}", event.text("version"), repeats::first_few(&outboxes))
+}
+
+/// Returns the line for an event that needs no more than its message.
+fn plain(event: &Event) -> String {
+    let mut line = match event.level {
+        Level::ERROR if event.code().is_none() => "error: ".to_owned(),
+        Level::WARN if event.code().is_none() => "warning: ".to_owned(),
+        _ => String::new(),
+    };
+    if !event.text("subject").is_empty() {
+        line += &format!("{}: ", event.text("subject"));
+    }
+    line + event.text("message") + &fields(event, |name| SHOWN_FIELDS.contains(&name))
+}
+
+fn fields(event: &Event, is_shown: impl Fn(&str) -> bool) -> String {
+    let shown = event.fields.iter().filter(|(name, _)| is_shown(name));
+    let pairs = Vec::from_iter(shown.map(|(name, value)| format!("{name} {value}")));
+    if pairs.is_empty() { String::new() } else { format!(" ({})", pairs.join(", ")) }
+}
+
+fn has_failed(event: &Event) -> bool {
+    let is_in_dlq = [Some(codes::ROW_DEAD_LETTERED), Some(codes::ROW_DEAD)].contains(&event.code());
+    is_in_dlq && !deferral::is_deferred(event.text("reason"))
+}
+
+/// Returns what tells two entries with the same cause apart.
+fn subject(event: &Event, finding: &Finding, cause: Code) -> String {
+    if has_failed(event) {
+        return format!("{} {} {}", event.text("message_id"), event.text("row"), event.text("set_aside"));
+    }
+    if cause.entry().nature != Some(Nature::Passing) {
+        return format!("{} {}", finding.subject, repeats::gist(finding));
+    }
+    // The messages of one outage differ, but those about different topics are different problems.
+    let text = format!("{} {}", event.text("subject"), event.text("reason"));
+    let is_about_topic = [codes::TOPIC_MISSING, codes::TOPIC_NOT_AUTHORIZED].contains(&cause);
+    closed_route::quoted_topic(&text).filter(|_| is_about_topic).unwrap_or_default().to_owned()
+}
+
+/// Puts a warning or an error into the parts that commands print too.
+fn finding(event: &Event, code: Code) -> Finding {
+    let reason = event.text("reason");
+    if let Some(deferred) = closed_route::deferred(format!("its events are {}", Name::Deferred), reason) {
+        return deferred;
+    }
+    if has_failed(event) {
+        let id = event.text("message_id");
+        let subject = if id.is_empty() { "an event".to_owned() } else { format!("the event {id}") };
+        let failed = Finding::warning(code, "", format!("{subject} has {}", Name::Failed), "").because(reason);
+        return failed.also(Hint::new("to replay or drop it, start with: ").walpost("dlq list"));
+    }
+    if [codes::RECORD_RETRIED, codes::ROW_RETRYING].contains(&code) {
+        let retried = Finding::warning(code, "", format!("an event is not published yet; {}", Name::Retrying), "");
+        return closed_route::explain(retried, reason);
+    }
+    let (_, message) = leading_code(event.text("message"));
+    let message =
+        format!("{message}{}", fields(event, |name| SHOWN_FIELDS.contains(&name) && event.text("subject").is_empty()));
+    let finding = Finding::warning(code, event.text("subject"), message, Hint::parse(event.text("remedy")));
+    if reason.is_empty() { finding } else { finding.because(reason) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MISSING: &str = "[topic_missing] cannot deliver a record of 17 bytes to topic \"orders\": Unknown; to create \
+                           the topic, run: kafka-topics.sh --create --topic orders";
+
+    fn event(level: Level, code: &str, fields: &[(&'static str, &str)]) -> Event {
+        let mut fields = Vec::from_iter(fields.iter().map(|(name, value)| (*name, (*value).to_owned())));
+        fields.push(("code", code.to_owned()));
+        Event { level, fields }
+    }
+
+    fn told(story: &mut Story, events: &[Event], now: Instant) -> String {
+        Vec::from_iter(events.iter().filter_map(|event| story.tell(event, now)).map(|text| text.to_string())).join("\n")
+    }
+
+    #[test]
+    fn missing_topic_is_told_once_from_its_start_to_its_end() {
+        let reason = deferral::reason("orders", None, MISSING);
+        let start = [("version", "1"), ("outboxes", "public.outbox"), ("sink", "kafka k:9092")];
+        let end = [("subject", "the topic \"orders\""), ("message", "no event is deferred any more")];
+        let events = [
+            event(Level::INFO, "starting", &start),
+            event(Level::INFO, "http_listening", &[("address", "0.0.0.0:9464")]),
+            event(Level::INFO, "streaming", &[]),
+            event(Level::WARN, "record_refused", &[("reason", &reason)]),
+            event(Level::WARN, "row_dead_lettered", &[("reason", &reason), ("message_id", "1")]),
+            event(Level::WARN, "row_dead_lettered", &[("reason", &reason), ("message_id", "2")]),
+            event(Level::WARN, "row_dead_lettered", &[("reason", "[dlq_parked] behind")]),
+            event(Level::WARN, "rows_deferred", &[("reason", "[topic_missing] it does not exist")]),
+            event(Level::INFO, "wait_ended", &end),
+        ];
+        let expected = [
+            "walpost 1 publishes public.outbox to Kafka at k:9092",
+            "ready; the status page is at http://127.0.0.1:9464",
+            "warning: [rows_deferred] the topic \"orders\": its events are deferred",
+            "cause: [topic_missing] it does not exist",
+            "hint: set [sink.topic_creation], or create it: kafka-topics.sh --create --topic orders; the deferred events \
+             then go out by themselves",
+            "the topic \"orders\": no event is deferred any more",
+        ];
+        assert_eq!(told(&mut Story::default(), &events, Instant::now()), expected.join("\n"));
+    }
+
+    #[test]
+    fn lasting_outage_gets_a_reminder_and_a_second_one_is_told_again() {
+        let retry = || event(Level::WARN, "reconnecting", &[("reason", "[postgres_unreachable] refused")]);
+        let mut story = Story { has_been_ready: true, ..Story::default() };
+        let now = Instant::now();
+        assert_eq!(told(&mut story, &[retry(), retry()], now).matches("warning:").count(), 1);
+        assert_eq!(told(&mut story, &[retry(), retry()], now + SILENCE).matches("warning:").count(), 1);
+        let again = told(&mut story, &[event(Level::INFO, "streaming", &[]), retry()], now + SILENCE);
+        assert!(again.starts_with("connected again\nwarning:"), "{again}");
+    }
+
+    #[test]
+    fn flood_of_failed_events_ends_in_a_pointer_and_hides_no_other_cause() {
+        let failed =
+            |id: &str, reason| event(Level::WARN, "row_dead_lettered", &[("message_id", id), ("reason", reason)]);
+        let mut events = Vec::from_iter((0..100).map(|id| failed(&id.to_string(), "[record_too_large] a")));
+        events.push(failed("other", "[headers_invalid] b"));
+        let text = told(&mut Story::default(), &events, Instant::now());
+        assert_eq!(text.matches("has failed").count(), MAX_SUBJECTS + 1, "{text}");
+        assert_eq!(text.matches("there are more like these; to see them, run: walpost dlq list").count(), 1, "{text}");
+    }
+}
