@@ -181,7 +181,7 @@ impl Route {
         Self { outboxes: settings.outbox_list(), destination: destination(&settings.sink_place()) }
     }
 
-    fn source(&self) -> String {
+    pub(crate) fn source(&self) -> String {
         repeats::first_few(&self.outboxes)
     }
 }

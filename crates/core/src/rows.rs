@@ -228,7 +228,7 @@ impl Reason {
             Self::Retrying => "retrying after a failed attempt",
             Self::Settled => "acknowledged by the destination",
             Self::Failed => "waiting in the DLQ",
-            Self::BehindFailedRow => "parked behind a failed row with the same key",
+            Self::BehindFailedRow => "parked behind an earlier row with the same key",
             Self::Deferred => "deferred in the DLQ",
             Self::Dropped => "dropped by an operator",
             Self::Erased => "erased by an operator",

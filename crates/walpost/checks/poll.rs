@@ -20,7 +20,7 @@ use crate::operations::polled::{self, Polled};
 use crate::operations::profile::Profile;
 use crate::operations::schema_check::local_time;
 use crate::operations::trial::statuses;
-use crate::output::counted;
+use crate::report::Events;
 use crate::telemetry::closed_route;
 use crate::telemetry::guard::Assessment;
 
@@ -163,13 +163,10 @@ pub(super) async fn retrying_rows(context: &Context) -> Checked {
     let Some(table) = context.table().await? else { return Ok(Vec::new()) };
     let reason = table.retry_reason(context.sql().await?).await?;
     let summary = if context.user == User::Start { None } else { context.summary().await? };
-    let rows = match summary.map(|summary| summary.retrying) {
-        Some(0) => return Ok(Vec::new()),
-        Some(count) => counted(count, "event"),
-        None if reason.is_some() => "some events".to_owned(),
-        None => return Ok(Vec::new()),
-    };
-    let message = format!("the relay is retrying {rows}");
+    if !summary.map_or(reason.is_some(), |summary| summary.retrying > 0) {
+        return Ok(Vec::new());
+    }
+    let message = "the relay is retrying events that it cannot publish yet";
     let finding = Finding::error(codes::POLL_ROWS_RETRYING, subject(context.polled()?), message, list_hint());
     Ok(vec![match reason {
         Some(reason) => closed_route::explain(finding, &reason),
@@ -187,17 +184,9 @@ pub(super) async fn progress(context: &Context) -> Checked {
     let mut findings = Vec::new();
     let failed = summary.dead + summary.retrying;
     if summary.parked > 0 || (failed > 0 && polled::keeps_order(polled.options)) {
-        let blockers = match (summary.dead, summary.retrying) {
-            (0, retrying) => counted(retrying, "retrying event"),
-            (dead, 0) => counted(dead, "failed event"),
-            (dead, retrying) => format!("{dead} failed and {retrying} retrying events"),
-        };
-        let message = match summary.parked {
-            0 => format!("later events with the same key would wait behind {blockers}"),
-            parked => format!("{} parked behind {blockers} with the same key", counted(parked, "event")),
-        };
-        let severity = if summary.parked > 0 { Severity::Error } else { Severity::Warning };
-        findings.push(Finding::new(severity, codes::POLL_KEYS_BLOCKED, subject(polled), message, list_hint()));
+        let events =
+            Events { failed: summary.dead, retrying: summary.retrying, parked: summary.parked, ..Events::default() };
+        findings.push(events.blocked_keys(subject(polled)));
     }
     let guard = Assessment::of_rows(polled.settings.guard(), summary.pending + summary.parked + failed);
     findings.extend(guard.and_then(|guard| guard.error()));

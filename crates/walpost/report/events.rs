@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use walpost_core::internal::Hint;
 use walpost_core::internal::rows::Name;
+use walpost_core::internal::{Finding, Hint, codes};
 
 use crate::output::{Line, counted};
 
@@ -25,6 +25,8 @@ pub(crate) struct Events {
     pub(crate) oldest: Option<Duration>,
     /// Whether the circuit breaker is not closed.
     pub(crate) is_paused: bool,
+    /// Whether the database shows that no relay publishes, or that none makes progress.
+    pub(crate) is_stopped: bool,
     pub(crate) deferred: u64,
     pub(crate) retrying: u64,
     pub(crate) scheduled: u64,
@@ -59,7 +61,8 @@ impl Events {
 
     /// Returns whether the relay is known to publish the pending events without a delay.
     pub(super) fn keeps_up(&self) -> bool {
-        self.pending == Some(0) || (self.pending.is_some() && self.oldest.is_some_and(|age| age < TRANSIT_TIME))
+        let is_moving = !self.is_stopped && !self.is_paused && self.oldest.is_some_and(|age| age < TRANSIT_TIME);
+        self.pending.is_some_and(|pending| pending == 0 || is_moving)
     }
 
     /// Returns the rate and what waits. It is empty if neither is known.
@@ -100,6 +103,22 @@ impl Events {
             text += &format!(", the oldest for {} s", age.as_secs());
         }
         Some(text)
+    }
+
+    /// Returns the finding about the keys of a polled table that failed or retrying events block.
+    pub(crate) fn blocked_keys(&self, subject: String) -> Finding {
+        let blockers = match (self.failed, self.retrying) {
+            (0, retrying) => counted(retrying, "retrying event"),
+            (failed, 0) => counted(failed, "failed event"),
+            (failed, retrying) => format!("{failed} failed and {retrying} retrying events"),
+        };
+        let hint = Hint::new("to see the events, run: ").walpost("dlq list");
+        if self.parked == 0 {
+            let message = format!("later events with the same key would wait behind {blockers}");
+            return Finding::warning(codes::POLL_KEYS_BLOCKED, subject, message, hint);
+        }
+        let message = format!("{} {} behind {blockers} with the same key", events_are(self.parked), Name::Parked);
+        Finding::error(codes::POLL_KEYS_BLOCKED, subject, message, hint)
     }
 
     pub(super) fn failure_remark(&self) -> Option<String> {

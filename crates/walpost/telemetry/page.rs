@@ -111,6 +111,10 @@ pub(super) fn report(inputs: &Inputs<'_>) -> Report {
 
 fn in_words(inputs: &Inputs<'_>) -> words::Report {
     let (mut findings, state) = problems::collect(inputs.facts);
+    let events = events(inputs);
+    if let Some(route) = inputs.route.filter(|_| inputs.is_polling && events.parked > 0) {
+        findings.push(events.blocked_keys(format!("outbox {}", route.source())));
+    }
     if !inputs.has_details {
         findings = findings.iter().map(problems::without_details).collect();
     }
@@ -126,7 +130,7 @@ fn in_words(inputs: &Inputs<'_>) -> words::Report {
         relay,
         route: inputs.route.filter(|_| inputs.has_details).cloned(),
         flow: None,
-        events: events(inputs),
+        events,
         wal: inputs.facts.usage().and_then(Wal::of),
     }
 }

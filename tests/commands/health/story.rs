@@ -1,6 +1,5 @@
 //! What the log and the commands say about normal events, duplicates and repeated findings.
 
-use std::process::Command;
 use std::time::Duration;
 
 use walpost_testkit::destinations::Reply;
@@ -63,7 +62,11 @@ fn a_rolling_update_with_a_changed_file_logs_no_warning() {
         let old = start(&shop);
         shop.write(3, "n");
         shop.call("wait").assert_success();
-        shop.rig.configure(|config| config.outbox_key("topic", "'shop.{route}'"));
+        // The receiver gets the same topics as before.
+        shop.rig.configure(|config| {
+            let renaming = "{ regex = 'new(.*)', replacement = 'outbox$1' }";
+            config.outbox_key("topic", "'new.event.{route}'").outbox_key("regex_router", renaming)
+        });
         let check = shop.call("check");
         assert!(
             check.output.says("[instance_differs] … than this file") && !check.output.contains("stop"),
@@ -99,10 +102,9 @@ fn standing_by_for_another_program_is_a_warning() {
 #[ignore = "slow: watches the log for some seconds"]
 fn debug_summarizes_delivery_without_payloads() {
     for mode in ["wal", "poll"] {
-        let (shop, _receiver) = shop_and_receiver(mode);
+        let (mut shop, _receiver) = shop_and_receiver(mode);
+        shop.set("log", "level", "'debug'");
         let relay = start(&shop);
-        assert!(Command::new("kill").args(["-USR1", &relay.pid().to_string()]).status().unwrap().success());
-        relay.wait_for_log("[log_level_changed]", LIMIT).unwrap();
         shop.write(200, "n");
         shop.call("wait").assert_success();
         relay.wait_for_log("[delivery_summary] … DEBUG", LIMIT).unwrap();
@@ -134,7 +136,7 @@ fn explain_lists_a_later_replay_and_shortens_a_busy_key() {
 #[test]
 fn dlq_list_says_when_a_parked_event_needs_a_replay_of_its_own() {
     let (mut shop, receiver) = shop_and_receiver("wal");
-    shop.set("dead_letter", "on_bad_row", "'dead_letter'");
+    shop.set("dead_letter", "on_bad_row", "'park'");
     receiver.fail_keys(&[("1", Reply::Status(422))]);
     shop.write(2, "1");
     shop.call("run --drain");

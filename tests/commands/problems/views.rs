@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde_json::Value;
 use walpost_core::internal::Hint;
-use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE};
+use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::relay::{Relay, Says as _, ask};
 use walpost_testkit::servers::{free_port, wait_until};
 
@@ -39,7 +39,7 @@ impl Scene {
 
     fn start(&self) -> Relay {
         let relay = self.shop.walpost.start().unwrap();
-        relay.wait_for_log("ready; the status page is at", LIMIT).unwrap();
+        relay.wait_for_log("the status page is at", LIMIT).unwrap();
         relay
     }
 
@@ -75,11 +75,15 @@ impl Scene {
         let mut text = String::new();
         for arguments in ["status", "dlq list", "explain --key 42"] {
             let (output, exit) = in_terminal(&self.shop.walpost, arguments);
-            text += &format!("$ walpost {arguments}\n{output}(exit code {exit})\n\n");
+            text += &format!("$ walpost {arguments}\n{}(exit code {exit})\n\n", self.normalized(&output));
         }
         if let Some(relay) = relay {
-            text += &format!("$ walpost run\n{}", without_settings(&relay.log()));
+            text += &format!("$ walpost run\n{}", self.normalized(&without_settings(&relay.log())));
         }
+        text
+    }
+
+    fn normalized(&self, text: &str) -> String {
         without_values(&text.replace(&self.shop.topic(""), "shop.").replace(env!("CARGO_PKG_VERSION"), "VERSION"))
     }
 
@@ -101,10 +105,9 @@ impl Scene {
     }
 }
 
-/// Returns the words that both views must share. Only `status` counts the rows of a polled table, and so it alone has
-/// their effects.
+/// Returns the words that both views must share. The page has a card for each note.
 fn outline(report: &str) -> Vec<String> {
-    let is_shared = |line: &&str| !line.starts_with("note:") && !line.contains("[poll_keys_blocked]");
+    let is_shared = |line: &&str| !line.starts_with("note:");
     let shared = Vec::from_iter(report.lines().filter(is_shared)).join("\n");
     without_values(&shared).split_whitespace().map(str::to_owned).collect()
 }
@@ -135,7 +138,7 @@ fn healthy(mode: Mode) {
 fn broker_is_down(mode: Mode) {
     let mut scene = Scene::new(mode);
     scene.shop.configure(|config| config.kafka(&format!("127.0.0.1:{}", free_port().unwrap()))).unwrap();
-    scene.shop.call(&["init"]).unwrap().assert_success();
+    scene.shop.sql(Role::Relay, "DELETE FROM walpost.destination").unwrap();
     let relay = scene.start();
     scene.shop.insert(ROUTE, "42", "1").unwrap();
     scene.assert_matches("broker_is_down", Some(&relay), "[sink_unreachable]");
@@ -166,22 +169,62 @@ fn no_relay_runs(mode: Mode) {
     scene.assert_matches("no_relay_runs", None, "unhealthy");
 }
 
-macro_rules! in_both_modes {
-    ($($situation:ident),+) => {$(
-        mod $situation {
-            #[test]
-            #[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
-            fn in_wal_mode() {
-                super::$situation(super::Mode::Wal);
-            }
-
-            #[test]
-            #[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
-            fn in_poll_mode() {
-                super::$situation(super::Mode::Poll);
-            }
-        }
-    )+};
+#[test]
+#[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
+fn healthy_in_wal_mode() {
+    healthy(Mode::Wal);
 }
 
-in_both_modes!(healthy, broker_is_down, topic_is_missing, event_has_failed, no_relay_runs);
+#[test]
+#[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
+fn healthy_in_poll_mode() {
+    healthy(Mode::Poll);
+}
+
+#[test]
+#[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
+fn broker_is_down_in_wal_mode() {
+    broker_is_down(Mode::Wal);
+}
+
+#[test]
+#[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
+fn broker_is_down_in_poll_mode() {
+    broker_is_down(Mode::Poll);
+}
+
+#[test]
+#[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
+fn topic_is_missing_in_wal_mode() {
+    topic_is_missing(Mode::Wal);
+}
+
+#[test]
+#[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
+fn topic_is_missing_in_poll_mode() {
+    topic_is_missing(Mode::Poll);
+}
+
+#[test]
+#[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
+fn event_has_failed_in_wal_mode() {
+    event_has_failed(Mode::Wal);
+}
+
+#[test]
+#[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
+fn event_has_failed_in_poll_mode() {
+    event_has_failed(Mode::Poll);
+}
+
+#[test]
+#[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
+fn no_relay_runs_in_wal_mode() {
+    no_relay_runs(Mode::Wal);
+}
+
+#[test]
+#[ignore = "slow: starts a server, and waits until a relay has noticed the situation"]
+fn no_relay_runs_in_poll_mode() {
+    no_relay_runs(Mode::Poll);
+}

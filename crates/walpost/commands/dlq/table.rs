@@ -83,7 +83,7 @@ impl EntryTable {
                     let cause = reason.split_once("; ").map_or(reason.as_str(), |(cause, _)| cause);
                     let options =
                         textwrap::Options::new(columns.into()).initial_indent(INDENT).subsequent_indent(INDENT);
-                    lines.push(textwrap::fill(cause, options));
+                    lines.push(textwrap::fill(cause, options.word_splitter(textwrap::WordSplitter::NoHyphenation)));
                 }
                 _ => lines.push(start + &reason),
             }

@@ -61,7 +61,9 @@ impl Answer {
         if is_json {
             return say!("{}", crate::commands::dlq::json_line(self));
         }
-        report!("{}  {}: {}", printable(&self.id), self.name, printable(&self.reason));
+        // Some reasons begin with the name, because other commands print them alone.
+        let reason = self.reason.strip_prefix(&format!("{} ", self.name)).unwrap_or(&self.reason);
+        report!("{}  {}: {}", printable(&self.id), self.name, printable(reason));
         // Nothing records where an event went.
         let basis = if self.dead_letter.is_none() { " (by the current configuration)" } else { "" };
         let topic = self.topic.as_ref().map(|topic| format!("{topic}{basis}"));

@@ -1,6 +1,6 @@
 //! Fills the report from the database and the relay's answer, and prints it.
 
-use walpost_core::internal::Hint;
+use walpost_core::internal::{Hint, codes};
 
 use super::delivery::{Delivery, State};
 use super::{Source, Status, details};
@@ -47,8 +47,11 @@ fn report(settings: &Settings, status: &Status<'_>) -> Report {
         Some(Source::Table(summary)) => relay.instances = summary.instances.len() as u64,
         None => {}
     }
+    let mut findings = status.problems.findings();
+    // While no event is parked, the counts of the failed and retrying ones say all.
+    findings.retain(|finding| finding.code != codes::POLL_KEYS_BLOCKED || finding.is_error());
     Report {
-        findings: status.problems.findings(),
+        findings,
         state: (status.state() == Some(State::Unknown)).then(|| "delivery: unknown".to_owned()),
         relay,
         route: Some(Route::of(settings)),
@@ -73,7 +76,8 @@ fn events(status: &Status<'_>) -> Events {
     let mut events = match status.state() {
         None => status.relay.events(),
         Some(State::Idle) => Events { pending: Some(0), ..Events::default() },
-        Some(_) => Events::default(),
+        Some(State::Flowing) => Events::default(),
+        Some(State::Stalled | State::Stopped | State::Unknown) => Events { is_stopped: true, ..Events::default() },
     };
     match status.source {
         Some(Source::Slot(_, DlqStatus::Open(summary))) => {

@@ -101,6 +101,7 @@ impl Reporter {
         }
         let Err(failure) = &delivery.outcome else {
             event_log::published(event);
+            events::delivered(self.recorder.status().clock().now());
             written.into_iter().for_each(|written| self.recorder.latency(written, now));
             return self.recorder.delivered();
         };

@@ -22,7 +22,8 @@ const SILENCE: Duration = Duration::from_mins(1);
 const MAX_SUBJECTS: usize = 3;
 
 /// The events that a later one explains better, or that are about walpost's own workings.
-const UNTOLD: [Code; 7] = [
+const UNTOLD: [Code; 8] = [
+    codes::KAFKA_REACHABLE,
     codes::STREAM_SUMMARY,
     codes::LEASES_CHANGED,
     codes::RECORD_REFUSED,
@@ -107,11 +108,19 @@ impl Story {
         if std::mem::replace(&mut self.has_been_ready, true) && !was_standing_by {
             return "connected again".to_owned();
         }
-        let state = if was_standing_by { "took over" } else { "ready" };
+        let state = match (was_standing_by, self.has_told_outage()) {
+            (true, _) => "took over",
+            (false, true) => "started",
+            (false, false) => "ready",
+        };
         match self.page_address.take() {
             Some(address) => format!("{state}; the status page is at http://{address}"),
             None => state.to_owned(),
         }
+    }
+
+    fn has_told_outage(&self) -> bool {
+        self.told.iter().any(|told| [codes::KAFKA_UNREACHABLE, codes::DESTINATION_UNREACHABLE].contains(&told.cause))
     }
 
     fn problem(&mut self, event: &Event, code: Code, now: Instant) -> Option<Hint> {
@@ -126,7 +135,13 @@ impl Story {
         if is_summary && self.told.iter().any(|told| causes.contains(&told.cause)) {
             return None;
         }
-        let finding = finding(event, code);
+        if causes == [codes::SINK_STALLED] && self.has_told_outage() {
+            return None;
+        }
+        let mut finding = finding(event, code);
+        if let Some(advice) = cause.entry().advice.filter(|_| finding.hint.is_empty()) {
+            finding.hint = advice.next_step.into();
+        }
         let subject = subject(event, &finding, cause);
         let mut earlier = self.told.iter().filter(|told| told.cause == cause);
         let count = earlier.clone().count();
