@@ -60,6 +60,7 @@ Examples:
   walpost init --with-outbox
   walpost run
 
+To read the manual, or to look up a code, run: walpost man --read PAGE_OR_CODE
 For exit codes and JSON fields, run: walpost config cli";
 
 /// Publishes a PostgreSQL transactional outbox to Kafka, other brokers or webhooks, from the WAL or by polling.
@@ -99,7 +100,7 @@ enum Command {
     /// Choose a recovery option with its flag. Without --yes, the command only shows a preview.
     #[command(after_long_help = repair::EXAMPLES)]
     Repair(repair::Repair),
-    /// Show relay, slot and checkpoint status; exits with 10 if unhealthy
+    /// Show whether events flow, and why not; exits with 10 if unhealthy
     ///
     /// Queries the database for the slot, checkpoint and publication, and queries the running relay at http.listen.
     /// Prints its verdict, each problem, the route and what waits. Works while the relay is stopped, and changes
@@ -187,12 +188,12 @@ enum Command {
         shell: clap_complete::Shell,
     },
     /// Print a page of the manual, or write one man page for each command
-    #[command(after_help = MAN_EXAMPLES)]
+    #[command(hide = true, after_help = MAN_EXAMPLES)]
     Man {
         /// An existing directory for the man pages
         #[arg(value_name = "DIR", conflicts_with = "read")]
         folder: Option<PathBuf>,
-        /// Print this page as Markdown, or only the section after #; without it, print the index
+        /// Print this page as Markdown, only the section after #, or the meaning of a code
         #[arg(long, value_name = "PAGE")]
         read: Option<String>,
     },

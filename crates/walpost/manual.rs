@@ -80,10 +80,14 @@ pages! {
 }
 
 /// Returns the text of `page` or `page#section`. The target of a link in the manual, or its path, works too.
+/// For a code, it returns the meaning.
 pub(crate) fn read(reference: &str) -> Result<&'static str, Diagnostic> {
     let (path, section) = reference.split_once('#').unwrap_or((reference, ""));
     let name = path.trim_start_matches("docs/").trim_end_matches(".md");
     let Some((_, page)) = PAGES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
+        if let Some(entry) = codes::find(name.trim_matches(['[', ']'])) {
+            return Ok(entry.meaning);
+        }
         let names = Vec::from_iter(PAGES.iter().map(|(name, _)| *name)).join(", ");
         let failure = Diagnostic::new(codes::USAGE, format!("the manual has no page {name:?}"));
         return Err(failure.hint(format!("choose one of these: {names}")));
@@ -141,6 +145,7 @@ mod tests {
     fn link_or_path_names_a_page_too() {
         assert_eq!(read("docs/runbook.md#wal-grows"), read("runbook#wal-grows"));
         assert!(read("runbook#wal-grows").unwrap().starts_with("## WAL grows"));
+        assert_eq!(read("[topic_missing]"), Ok("The topic does not exist."));
         assert!(read("../Cargo.toml").unwrap_err().to_string().contains("choose one of these: README, adopting"));
     }
 

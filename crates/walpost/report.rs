@@ -27,7 +27,7 @@ pub(crate) struct Report {
     pub(crate) relay: Relay,
     /// `None` if the reader may not see names.
     pub(crate) route: Option<Route>,
-    /// What the database shows about delivery, if the relay has not said it.
+    /// What is known about delivery apart from the counts, such as the state that the database shows.
     pub(crate) flow: Option<Hint>,
     pub(crate) events: Events,
     pub(crate) wal: Option<Wal>,

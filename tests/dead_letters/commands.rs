@@ -40,7 +40,7 @@ fn piped_list_prints_one_line_with_the_full_reason_per_entry() {
     listed.assert_said(
         0,
         &[
-            "ID  STATE    CAUSE",
+            "ID  STATE   CAUSE",
             wording::DLQ_PARKED,
             "the topic is missing",
             "東京 größe\\u{1b}",
@@ -162,7 +162,7 @@ fn show_prints_the_record_and_the_row() {
     fixture.add(&[unusual, bare]);
     let words = [
         "dlq entry:  1",
-        "state:      waiting",
+        "state:      failed",
         r"row: the record\nis too large",
         wording::DLQ_TRIED_ONCE,
         "public.outbox",

@@ -121,7 +121,7 @@ fn oversized_row_parks_its_key_and_replay_keeps_the_order() {
     rig.call(&["dlq", "list"]).assert_said(0, &[&wording::dead_letters(4), wording::DLQ_PARKED]);
     let first_id = rig.value("SELECT min(id) FROM walpost.dead_letter");
     rig.call(&["dlq", "show", &first_id])
-        .assert_said(0, &[&format!("[record_too_large] … max.message.bytes = {SMALL}"), "waiting"]);
+        .assert_said(0, &[&format!("[record_too_large] … max.message.bytes = {SMALL}"), "state:      failed"]);
 
     // A restarted relay knows the parked key before it reads the first row.
     stop(relay);

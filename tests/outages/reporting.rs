@@ -42,7 +42,7 @@ fn streaming_relay_is_ready_and_its_metrics_match_the_server() {
     });
     assert_eq!(page.value("walpost_slot_wal_status", &[("status", "reserved")]), Some(1.0));
     assert!(page.value("process_resident_memory_bytes", &[]).unwrap() > 1e6);
-    rig.call(&["status"]).assert_said(0, &[wording::STATUS_HEALTHY, "process"]);
+    rig.call(&["status", "--verbose"]).assert_said(0, &[wording::STATUS_HEALTHY, "process"]);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
@@ -159,7 +159,7 @@ fn address_in_use_names_the_key_to_change() {
         .wait(LIMIT)
         .unwrap()
         .assert_said(3, &["http.listen", &address.to_string(), "[http_address_in_use]", "\"off\""]);
-    rig.call(&["status"]).assert_said(0, &["ready, streaming"]);
+    rig.call(&["status", "--verbose"]).assert_said(0, &["ready, streaming"]);
     rig.configure(|config| config.set("http", "listen", "\"off\""));
     let second = rig.start();
     second.wait_for_log("[standing_by]", LIMIT).unwrap();
@@ -172,13 +172,13 @@ fn status_reports_problems_and_exits_with_10() {
     let rig = Rig::ready("status", &["public.outbox"]);
     let name = rig.database.name();
     let patterns = ["[slot_inactive]", "walpost run", ", inactive, ", "dlq:        none"];
-    rig.call(&["status"]).assert_said(10, &patterns);
+    rig.call(&["status", "--verbose"]).assert_said(10, &patterns);
     rig.sql("DROP TABLE walpost.dead_letter");
-    rig.call(&["status"]).assert_said(10, &["[dlq_table_missing]"]);
+    rig.call(&["status", "--verbose"]).assert_said(10, &["[dlq_table_missing]"]);
     rig.init();
     let relay = rig.start_streaming();
     rig.insert("key", 0, 10);
-    eventually("a healthy status", || rig.call(&["status"]).code() == Some(0));
+    eventually("a healthy status", || rig.call(&["status", "--verbose"]).code() == Some(0));
     let report: Value = serde_json::from_str(&rig.call(&["status", "--json"]).output).unwrap();
     assert_eq!(
         (&report["healthy"], &report["slot"]["name"], &report["relay"]),
@@ -189,11 +189,11 @@ fn status_reports_problems_and_exits_with_10() {
     assert_eq!(report["dead_letters"], dlq_summary(0), "{report}");
     relay.stop(LIMIT).unwrap().assert_success();
     rig.sql(&format!("ALTER PUBLICATION {name} DROP TABLE outbox"));
-    rig.call(&["status"]).assert_said(10, &["[outbox_not_published]", "walpost init"]);
+    rig.call(&["status", "--verbose"]).assert_said(10, &["[outbox_not_published]", "walpost init"]);
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
     let ended = rig.call(&["status", "--json"]);
     ended.assert_said(10, &["\"exists\":false", "\"healthy\":false"]);
-    rig.call(&["status"]).assert_said(10, &["slot:       ", "[slot_missing]", wording::STATUS_UNHEALTHY]);
+    rig.call(&["status", "--verbose"]).assert_said(10, &["slot:       ", "[slot_missing]", wording::STATUS_UNHEALTHY]);
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn locked_row_is_published_once_and_a_locked_bad_row_holds_only_its_key() {
     rig.wait_for_count("status = 'sent'", 16);
     rig.wait_for_count("status = 'dead' OR next_attempt_at = 'infinity'", 8);
     assert_eq!(rig.assert_in_order((1..=24).filter(|number| number % 3 != 2)), 0);
-    rig.status_of(&relay.unwrap(), &[]).assert_said(10, &["[poll_keys_blocked] … parked: 7"]);
+    rig.status_of(&relay.unwrap(), &[]).assert_said(10, &["[poll_keys_blocked] … 7 events are parked"]);
 }
 
 #[test]

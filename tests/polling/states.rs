@@ -45,7 +45,7 @@ fn init_refuses_to_make_processed_rows_pending() {
     rig.call(&["init"]).assert_said(4, &[r#"[poll_rows_pending] … status = "processed_at""#]);
     rig.set("poll.columns", "status", r#""processed_at""#);
     rig.init();
-    rig.call(&["status"]).assert_said(10, &["0 pending"]);
+    rig.call(&["status"]).assert_said(10, &["none waiting"]);
 }
 
 #[test]

@@ -152,6 +152,18 @@ fn the_way_down_needs_remove_while_there_is_a_slot() {
 }
 
 #[test]
+fn the_way_down_spares_unsent_events_and_another_relay() {
+    let shop = set_up(Mode::Poll);
+    write(&shop, 1);
+    assert!(migrate(&shop, &DOWN).unwrap_err().contains("first publish the unsent events"));
+    call(&shop, "run --drain").assert_success();
+
+    shop.sql(Role::Relay, "UPDATE walpost.publisher SET relay = 'billing'").unwrap();
+    assert!(migrate(&shop, &DOWN).unwrap_err().contains("with the file of the relay billing"));
+    assert_eq!(shop.value("SELECT count(*) FROM outbox").unwrap(), "1");
+}
+
+#[test]
 fn after_a_reset_that_left_the_slot_walpost_works_or_names_remove() {
     let shop = set_up(Mode::Wal);
     let reset = "DROP PUBLICATION walpost; DROP TABLE outbox; DROP SCHEMA walpost CASCADE;

@@ -52,7 +52,7 @@ fn outage_opens_the_breaker_and_shows_the_backlog() {
     rig.insert("key", 3000, 2000);
     wait_for_value(&relay, BREAKER, &[("state", "open")], 1.0);
     wait_for_status(&rig, &relay, "the breaker", |report| report["endpoint"]["circuit_breaker"] == "open");
-    assert!(rig.status_of(&relay, &[]).output.contains("circuit breaker open"));
+    assert!(rig.status_of(&relay, &["--verbose"]).output.contains("circuit breaker open"));
     // The estimate includes the unread WAL only after the relay's next measurement.
     let pending = || value(&relay, "walpost_pending_events", &[]);
     eventually("an estimate near 2,000 events", || (1000.0..4000.0).contains(&pending()));

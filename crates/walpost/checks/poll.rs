@@ -167,7 +167,8 @@ pub(super) async fn retrying_rows(context: &Context) -> Checked {
         return Ok(Vec::new());
     }
     let message = "the relay is retrying events that it cannot publish yet";
-    let finding = Finding::error(codes::POLL_ROWS_RETRYING, subject(context.polled()?), message, list_hint());
+    let hint = Hint::new("once the cause is fixed, they go out by themselves").also(list_hint());
+    let finding = Finding::error(codes::POLL_ROWS_RETRYING, subject(context.polled()?), message, hint);
     Ok(vec![match reason {
         Some(reason) => closed_route::explain(finding, &reason),
         None => finding,
@@ -208,7 +209,10 @@ fn stuck_row_hint(locker: Option<i32>, limit: RateLimit) -> Hint {
         None if limit.bytes.is_some() => Hint::new(
             "check the relays' logs, whether a transaction locks it, and whether the byte rate limit is too low",
         ),
-        None => Hint::new("check the relays' logs, and whether a transaction locks it"),
+        None => Hint::new(
+            "check that every instance is running, because the rows of one that has died wait for poll.lease_ms; \
+             otherwise check whether a transaction locks it",
+        ),
     }
 }
 

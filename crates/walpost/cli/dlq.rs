@@ -33,7 +33,7 @@ Examples:
 
 /// Adds the command's default to the help of `--state`.
 fn state_help(default: &str) -> impl FnOnce(Arg) -> Arg {
-    let help = format!("Filter by state [default: {default}]");
+    let help = format!("Filter by state; waiting covers failed, parked and deferred events [default: {default}]");
     move |state| state.help(help)
 }
 

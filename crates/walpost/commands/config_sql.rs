@@ -36,7 +36,7 @@ pub(crate) fn config_sql(settings: &Settings, extras: &Extras, migration: Migrat
         Migration::ShortDown => {
             let table = &only_outbox(settings, &wanted)?.table;
             let publication = settings.source().publications().first().map_or("", String::as_str);
-            short_migration::down(&wanted, table, settings.slot(), publication)
+            short_migration::down(&wanted, table, settings.name(), settings.slot(), publication)
         }
     };
     output::bytes(sql.as_bytes());

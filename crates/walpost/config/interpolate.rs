@@ -113,7 +113,8 @@ fn encode_password(password: &str) -> String {
     let is_escape = |rest: &str| rest.len() >= 2 && rest.bytes().take(2).all(|byte| byte.is_ascii_hexdigit());
     let is_encoded =
         password.contains('%') && password.split('%').skip(1).all(is_escape) && !password.contains(['/', '?']);
-    if is_encoded {
+    let is_text = percent_encoding::percent_decode_str(password).decode_utf8().is_ok_and(|text| !text.contains('\0'));
+    if is_encoded && is_text {
         return password.to_owned();
     }
     let mut encoded = String::new();
@@ -242,6 +243,7 @@ mod tests {
             ("100%", "100%25"),
             ("%41/", "%2541%2F"),
             ("a%2Fb", "a%2Fb"),
+            ("a%ffb%00", "a%25ffb%2500"),
         ] {
             let env = Fake::default().with_variable("P", password);
             assert_eq!(expand("amqp://u:${P}@h/v", &env).unwrap(), format!("amqp://u:{expected}@h/v"));

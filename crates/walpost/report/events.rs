@@ -146,7 +146,8 @@ impl Events {
         let them = if count == 1 { "it" } else { "them" };
         let mut text = format!("{} not published until you replay or drop {them}", events_are(count));
         if self.failed > 0 && self.parked > 0 {
-            text += &format!("; {} {} behind {them}", events_are(self.parked), Name::Parked);
+            let others = if self.retrying > 0 { " or a retrying event" } else { "" };
+            text += &format!("; {} {} behind {them}{others}", events_are(self.parked), Name::Parked);
         }
         if self.marked > 0 {
             text += &format!("; {} marked for that already", events_are(self.marked));

@@ -13,7 +13,7 @@ pub(crate) fn first_few(names: &[String]) -> String {
     }
 }
 
-/// Returns what a finding says without its names and numbers. One code can have several messages and causes, and none
+/// Returns what a finding says without its subject and its numbers. One code can have several messages and causes, and none
 /// of those may hide another.
 pub(crate) fn gist(finding: &Finding) -> String {
     let text = finding.message_with_cause();
@@ -24,7 +24,11 @@ pub(crate) fn gist(finding: &Finding) -> String {
     let names: Vec<&str> = finding.subject.split(|character: char| !character.is_alphanumeric()).collect();
     for word in text.split_whitespace() {
         let word = word.trim_end_matches([',', ':', ';', '.']);
-        if word.chars().all(char::is_alphabetic) && !names.contains(&word) {
+        let mut parts = word.split(|character: char| !character.is_alphanumeric()).filter(|part| !part.is_empty());
+        let is_own_name = parts.any(|part| names.contains(&part));
+        // A quoted name, such as a column's, counts unless it comes from the subject.
+        let is_word = word.starts_with('"') || word.chars().all(char::is_alphabetic);
+        if is_word && !is_own_name {
             gist.push(' ');
             // A count decides between singular and plural.
             gist += word.trim_end_matches('s');
@@ -45,7 +49,9 @@ mod tests {
         let first = of("outbox acme.outbox", "the schema acme has 1 trigger on acme.outbox");
         assert_eq!(gist(&first), gist(&of("outbox zeta.outbox", "the schema zeta has 20 triggers on zeta.outbox")));
         assert_ne!(gist(&first), gist(&of("outbox zeta.outbox", "the schema zeta has 1 rule on zeta.outbox")));
-        assert_ne!(gist(&first.clone().cause("[topic_missing]")), gist(&first.cause("[topic_not_authorized]")));
+        assert_ne!(gist(&first.clone().cause("[topic_missing] a")), gist(&first.cause("[topic_not_authorized] a")));
+        assert_ne!(gist(&of("o1", "no column \"aggregateid\"")), gist(&of("o2", "no column \"payload\"")));
+        assert_eq!(gist(&of("topic \"a.b\"", "\"a.b\" is gone")), gist(&of("topic \"c\"", "\"c\" is gone")));
     }
 
     #[test]

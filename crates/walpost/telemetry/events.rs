@@ -172,10 +172,11 @@ pub fn ended(session: &Session, end: &End) {
     );
 }
 
-/// Warns that a stopping relay leaves dead letters, which its slot or its successor does not send again.
+/// Logs that a stopping relay leaves dead letters, which its slot or its successor does not send again. It is no
+/// warning, because every deployment would repeat it.
 pub(crate) fn open_dead_letters(count: u64) {
     if count > 0 {
-        tracing::warn!(
+        tracing::info!(
             code = "stopped_with_dead_letters",
             open = count,
             "stopping with open rows in the DLQ, which stay for the next instance of this relay. Another relay cannot \

@@ -14,7 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::HeaderValue;
 use sha2::{Digest as _, Sha256};
-use walpost_core::internal::codes;
+use walpost_core::internal::{Hint, codes};
 use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::Usage;
 
@@ -124,12 +124,13 @@ fn in_words(inputs: &Inputs<'_>) -> words::Report {
         instances: 0,
         is_standby: findings.iter().any(|finding| finding.code == codes::STANDING_BY),
     };
+    let elsewhere = Hint::new("only the active instance knows; run: ").walpost("status");
     words::Report {
+        flow: relay.is_standby.then_some(elsewhere),
         findings,
         state,
         relay,
         route: inputs.route.filter(|_| inputs.has_details).cloned(),
-        flow: None,
         events,
         wal: inputs.facts.usage().and_then(Wal::of),
     }

@@ -4,7 +4,7 @@ use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::relay::{Ended, Says as _, toml_string};
 
 use super::hints::follow_hint;
-use super::{MODES, call, prepare, prepare_long_form};
+use super::{MODES, call, prepare};
 use crate::support::manual::{blocks, read};
 use crate::support::rig::{LIMIT, eventually};
 use crate::support::shell::section;
@@ -22,8 +22,11 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
     let page = read("docs/security.md");
     let grants = blocks(section(&page, "A role for on-call"), "sql");
     for (mode, grants) in MODES.into_iter().zip(grants) {
+        let shop = prepare(mode);
         // In poll mode, only the triggers of the long form notice a single deleted row.
-        let shop = if mode == Mode::Wal { prepare(mode) } else { prepare_long_form(mode) };
+        if mode == Mode::Poll {
+            shop.migrate(&shop.config()).unwrap();
+        }
         let administer = |sql: &str| shop.sql(Role::Administrator, sql);
         administer(&format!("CREATE ROLE oncall LOGIN PASSWORD '{}'", Role::Relay.password())).unwrap();
         let relay = shop.start_instance().unwrap();

@@ -30,7 +30,7 @@ fn reports_are_coloured_and_wrapped() {
         assert!(prose.all(|line| line.chars().count() <= 80), "{plain}");
     }
     let log = shell.run("script -qc 'walpost run --drain' /dev/null").output;
-    assert!(log.contains("drained") && !log.contains("walpost::"), "{log}");
+    assert!(log.contains("no event from before the start is waiting") && !log.contains("code="), "{log}");
 }
 
 #[test]

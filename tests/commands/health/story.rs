@@ -62,10 +62,11 @@ fn a_rolling_update_with_a_changed_file_logs_no_warning() {
         let old = start(&shop);
         shop.write(3, "n");
         shop.call("wait").assert_success();
-        // The receiver gets the same topics as before.
-        shop.rig.configure(|config| {
-            let renaming = "{ regex = 'new(.*)', replacement = 'outbox$1' }";
-            config.outbox_key("topic", "'new.event.{route}'").outbox_key("regex_router", renaming)
+        // The receiver gets the same topics as before, and a poller needs no other index.
+        let renaming = "{ regex = 'new(.*)', replacement = 'outbox$1' }";
+        shop.rig.configure(|config| match mode {
+            "wal" => config.outbox_key("topic", "'new.event.{route}'").outbox_key("regex_router", renaming),
+            _ => config.set("", "name", "'renamed'"),
         });
         let check = shop.call("check");
         assert!(

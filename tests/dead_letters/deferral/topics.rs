@@ -22,7 +22,7 @@ fn missing_topic_delays_only_its_own_events_and_every_command_says_so() {
     assert_eq!(team.0.instances[0].get("/readyz", LIMIT).unwrap().status, 200);
     team.call("wait --timeout 4s").assert_said(9, &[]);
     let explained = team.call("explain --key 77").output;
-    assert_eq!(explained.lines().filter(|line| line.says("pending … topic_missing")).count(), 3, "{explained}");
+    assert_eq!(explained.lines().filter(|line| line.says("deferred … topic_missing")).count(), 3, "{explained}");
     team.0.sql(Role::Owner, "GRANT DELETE ON outbox TO walpost").unwrap();
     eventually("a prune of the published rows", || {
         team.call("prune --older-than published --yes").assert_success();

@@ -21,8 +21,10 @@ fn flood_limit_holds_delivery_until_an_entry_is_dropped() {
     // Wait for the hold first, because a record that is already in flight would be delivered.
     wait_until_unready(&relay, "holding", "[dlq_flood_limit] … dead_letter.flood_limit … 3");
     rig.insert("good", 4, 1);
-    status_of(&mut rig, &relay)
-        .assert_said(10, &["[dlq_flood_limit] … dead_letter.flood_limit … 3", "walpost dlq list", "dlq: … 3 … 3"]);
+    status_of(&mut rig, &relay).assert_said(
+        10,
+        &["[dlq_flood_limit] … dead_letter.flood_limit … 3", "walpost dlq list", "failed: … 3 events"],
+    );
     assert!(value(&relay, "walpost_held_seconds", &[("class", "row")]) >= 0.0);
     assert_eq!((count(&rig, "true"), delivered(&rig, "good")), (3, vec![]));
     rig.call(&["dlq", "drop", "--key", "bad-0", "--yes"]).assert_success();

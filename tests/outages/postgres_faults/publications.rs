@@ -254,7 +254,7 @@ fn harmless_publication_changes_do_not_count_as_breaks() {
         rig.insert("key", 10, 10);
         rig.assert_delivered(Repeats::Forbidden);
         watched.wait_until_healthy();
-        rig.call(&["status"]).assert_said(0, &["note: … [publication_row_filter] … (seq >= 0)"]);
+        rig.call(&["status", "--verbose"]).assert_said(0, &["note: … [publication_row_filter] … (seq >= 0)"]);
         rig.call(&["check"]).assert_said(0, &["note: … public.outbox", "[publication_row_filter] … (seq >= 0)"]);
         assert_eq!(value(relay, "walpost_publication_breaks_total", &[]), 0.0, "{}", relay.log());
     }

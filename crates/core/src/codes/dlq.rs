@@ -46,7 +46,7 @@ section! {
     DLQ_NOT_SUPPORTED = "dlq_not_supported": "The sink cannot store dead letters. Change `dead_letter.store`.";
     DEAD_LETTERS_OPEN = "dead_letters_open" (Passing):
         "`walpost wait` or `run --drain` has found open dead letters. Replay or drop them.";
-    STOPPED_WITH_DEAD_LETTERS = "stopped_with_dead_letters" (Passing):
+    STOPPED_WITH_DEAD_LETTERS = "stopped_with_dead_letters":
         "The relay has stopped with open dead letters. No other relay or connector publishes them.";
     SEQUENCE_BEHIND = "sequence_behind" (Lasting):
         "A sequence of walpost is behind its table. Run the `setval` statement of the message.";

@@ -6,6 +6,7 @@ use std::io::IsTerminal as _;
 
 use serde::Serialize;
 use walpost_core::dlq::admin::{Filter, Mark};
+use walpost_core::internal::rows::Reason;
 use walpost_core::internal::{Hint, codes};
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
@@ -136,6 +137,10 @@ impl Admin<'_> {
                 self.print(&found);
                 for (name, value) in &columns {
                     say!("{}: {}", printable(name), show::value(value.as_deref().map(str::as_bytes)));
+                }
+                if found.iter().any(|row| reason_of_polled(row) == Reason::Failed) {
+                    let hint = Hint::new("hint: fix the cause, or correct the row with UPDATE, and then run: ");
+                    output::report(hint.walpost(format!("dlq replay --id {id} --yes")));
                 }
             }
             DlqFormat::Payload => {

@@ -1,7 +1,5 @@
 //! Collects what the relay knows to be wrong, and gives each problem a title.
 
-use std::cmp::Reverse;
-
 use walpost_core::internal::codes::{self, Advice};
 use walpost_core::internal::hint::Part;
 use walpost_core::internal::{Diagnostic, Finding, Hint, Severity};
@@ -60,7 +58,6 @@ pub(super) fn describe(findings: &[Finding], has_details: bool) -> Vec<Problem> 
             }
         }
     }
-    described.sort_by_key(|problem| Reverse((problem.level, problem.codes.len())));
     described
 }
 
@@ -69,7 +66,13 @@ fn with_title(finding: &Finding, lines: Vec<Line>, has_details: bool) -> Problem
     let mut advice: Advice = advice::for_finding(finding);
     if let Some((code, of_cause)) = advice::for_cause(finding) {
         codes.push(code.name().to_owned());
-        advice = of_cause;
+        // Other events flow beside these, which the runbook's entry for the cause denies.
+        let anchor = match finding.code {
+            codes::ROWS_DEFERRED => "dead-letters-appear",
+            codes::POLL_ROWS_RETRYING => "a-polled-table-does-not-drain",
+            _ => of_cause.anchor,
+        };
+        advice = Advice { anchor, ..of_cause };
     }
     Problem {
         level: match finding.severity {

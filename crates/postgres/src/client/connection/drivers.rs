@@ -45,6 +45,8 @@ const IGNORED: &[&str] = &[
     "max",
     "prepare",
     "query_timeout",
+    // It asks node-postgres to read `sslmode` as libpq does, which walpost always does.
+    "uselibpqcompat",
     // Settings of the session, which several drivers pass on to the server
     "client_min_messages",
     "DateStyle",

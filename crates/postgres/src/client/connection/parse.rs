@@ -278,6 +278,7 @@ mod tests {
             ("postgres://u@[::1]x/d", "only :port"),
             ("postgres://u@::1/d", "IPv6"),
             ("postgres://u@h/d?slmode=require", "did you mean \"sslmode\"?"),
+            ("postgres://u:a?secret=b@h/d", "unencoded character"),
             ("postgres://u@h/d?colour=red", "unknown parameter \"colour\""),
             ("postgres://u@h/d?sslmode=maybe", "invalid value \"maybe\" for sslmode"),
             ("postgres://u@h/d?channel_binding=yes", "invalid value \"yes\" for channel_binding"),

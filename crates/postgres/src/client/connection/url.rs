@@ -43,8 +43,15 @@ pub(super) fn split_url(rest: &str) -> Result<Values, SettingsError> {
         if drivers::is_ignored(&name) {
             return Ok(());
         }
-        let (keyword, value) =
-            if name == "ssl" { ("sslmode", drivers::ssl_mode(value)) } else { (known_keyword(&name)?, value) };
+        let (keyword, value) = match known_keyword(&name) {
+            _ if name == "ssl" => ("sslmode", drivers::ssl_mode(value)),
+            Ok(keyword) => (keyword, value),
+            // After an unencoded ?, the name is a part of the password, which the error must not quote.
+            Err(_) if query.is_some_and(|query| query.contains('@')) => {
+                return Err(SettingsError::Host { reason: RAW_PASSWORD });
+            }
+            Err(error) => return Err(error),
+        };
         // Beside `sslmode`, it must not weaken the connection.
         if name == "ssl" && value != "require" && values.contains_key(keyword) {
             return Ok(());

@@ -91,7 +91,7 @@ fn topics(details: &Details) -> Vec<Line> {
     let mut lines = Vec::new();
     for Topic { name, events_per_second, .. } in details.topics.iter().take(MAX_TOPICS) {
         let rate = rate(*events_per_second);
-        lines.push(Line::new("topic", format!("{rate:<18}read for {}", printable(name))));
+        lines.push(Line::new("topic", format!("{rate:<18}to {}", printable(name))));
     }
     let others = details.topic_count.saturating_sub(MAX_TOPICS);
     if others > 0 {

@@ -34,14 +34,10 @@ const UNTOLD: [Code; 8] = [
 ];
 
 /// The events that end an outage, after which its cause is news again.
-const RECOVERIES: [Code; 6] = [
-    codes::STREAMING,
-    codes::POLLING,
-    codes::POLLING_RESUMED,
-    codes::DELIVERY_RESUMED,
-    codes::KAFKA_RECOVERED,
-    codes::WAIT_ENDED,
-];
+const RECOVERIES: [Code; 4] =
+    [codes::POLLING_RESUMED, codes::DELIVERY_RESUMED, codes::KAFKA_RECOVERED, codes::WAIT_ENDED];
+
+const OUTAGES: [Code; 2] = [codes::KAFKA_UNREACHABLE, codes::DESTINATION_UNREACHABLE];
 
 /// The fields that say which of the user's things an event is about, or how many.
 const SHOWN_FIELDS: [&str; 9] =
@@ -75,7 +71,10 @@ impl Story {
             return None;
         }
         self.told.retain(|told| now.duration_since(told.at) < SILENCE);
-        if RECOVERIES.contains(&code) && self.has_been_ready {
+        if [codes::STREAMING, codes::POLLING].contains(&code) {
+            // A connection to the database says nothing about the destination.
+            self.told.retain(|told| OUTAGES.contains(&told.cause));
+        } else if RECOVERIES.contains(&code) {
             self.told.clear();
         }
         match code {
@@ -90,13 +89,18 @@ impl Story {
                 Some("standing by, because another instance is publishing".into())
             }
             codes::LOG_LEVEL_CHANGED => Some(plain(event).into()),
+            // The runbook tells the reader to search for these codes.
+            codes::UNCLEAN_STOP | codes::STOPPED_WITH_DEAD_LETTERS => {
+                Some(Hint::new(format!("note: {code} ")).append(Hint::parse(event.text("message"))))
+            }
             codes::DLQ_ENTRY_SENT | codes::DLQ_ENTRY_DROPPED => {
                 // A replay of many events ends with a summary.
                 let is_first = self.told.iter().all(|told| told.cause != code);
                 if is_first {
                     self.told.push(Told { cause: code, subject: String::new(), at: now });
                 }
-                is_first.then(|| plain(event).into())
+                let verb = if code == codes::DLQ_ENTRY_SENT { "publishing" } else { "dropping" };
+                is_first.then(|| format!("{verb} events from the DLQ").into())
             }
             _ if event.is_problem() => self.problem(event, code, now),
             _ => Some(plain(event).into()),
@@ -120,7 +124,7 @@ impl Story {
     }
 
     fn has_told_outage(&self) -> bool {
-        self.told.iter().any(|told| [codes::KAFKA_UNREACHABLE, codes::DESTINATION_UNREACHABLE].contains(&told.cause))
+        self.told.iter().any(|told| OUTAGES.contains(&told.cause))
     }
 
     fn problem(&mut self, event: &Event, code: Code, now: Instant) -> Option<Hint> {
@@ -277,12 +281,12 @@ mod tests {
     #[test]
     fn lasting_outage_gets_a_reminder_and_a_second_one_is_told_again() {
         let retry = || event(Level::WARN, "reconnecting", &[("reason", "[postgres_unreachable] refused")]);
-        let mut story = Story { has_been_ready: true, ..Story::default() };
+        let mut story = Story::default();
         let now = Instant::now();
         assert_eq!(told(&mut story, &[retry(), retry()], now).matches("warning:").count(), 1);
         assert_eq!(told(&mut story, &[retry(), retry()], now + SILENCE).matches("warning:").count(), 1);
         let again = told(&mut story, &[event(Level::INFO, "streaming", &[]), retry()], now + SILENCE);
-        assert!(again.starts_with("connected again\nwarning:"), "{again}");
+        assert!(again.starts_with("ready\nwarning:"), "{again}");
     }
 
     #[test]
