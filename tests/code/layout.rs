@@ -1,6 +1,8 @@
 //! The top-level modules of each crate, and the operations, depend on each other in one direction only.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::PathBuf;
 
 use crate::support::manual::root;
 use crate::support::sources::sources;
@@ -95,4 +97,36 @@ fn a_cycle_is_found() {
     let files = [("a", "use crate::{b, c};"), ("b", "fn f() { crate::a::g() }"), ("c", "// crate::a")];
     let graph = files.map(|(module, text)| (module.to_owned(), imported_modules(text))).into();
     assert_eq!(cyclic_modules(graph), ["a", "b"]);
+}
+
+/// Returns the methods that a module calls on a session.
+fn methods_of_session(module: &str, receiver: &str) -> BTreeSet<String> {
+    let mut methods = BTreeSet::new();
+    for path in files_of(module) {
+        for rest in fs::read_to_string(path).unwrap().split(receiver).skip(1) {
+            let name: String = rest.chars().take_while(|ch| ch.is_ascii_lowercase() || *ch == '_').collect();
+            if rest[name.len()..].starts_with('(') {
+                methods.insert(name);
+            }
+        }
+    }
+    methods
+}
+
+/// Returns a module's file, and the files in its directory.
+fn files_of(module: &str) -> Vec<PathBuf> {
+    let mut files = vec![root().join(format!("{module}.rs"))];
+    for entry in fs::read_dir(root().join(module)).unwrap() {
+        files.push(entry.unwrap().path());
+    }
+    files.retain(|path| path.is_file() && !path.ends_with("tests.rs"));
+    files
+}
+
+#[test]
+fn the_simulation_calls_every_method_that_the_driver_calls() {
+    let driver = methods_of_session("crates/walpost/runtime/driver", "self.session.");
+    let simulation = methods_of_session("crates/core/src/wal/session/simulation", "session.");
+    assert!(driver.len() > 30, "{driver:?}");
+    assert_eq!(Vec::from_iter(driver.difference(&simulation)), Vec::<&String>::new());
 }

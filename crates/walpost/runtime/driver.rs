@@ -30,7 +30,7 @@ use walpost_core::internal::lasting::Lifetime;
 use walpost_core::internal::{Finding, codes};
 use walpost_core::port::{Source, Ticket, TransactionalSink, Window};
 use walpost_core::protocol::frame::Frame;
-use walpost_core::wal::internal::{DeferRows as _, FollowRenames as _};
+use walpost_core::wal::session::options::Options;
 use walpost_core::wal::session::{Cause, End, Session};
 
 pub use crate::telemetry::clock::Clock;
@@ -72,6 +72,14 @@ pub struct Workers {
     pub letters: Option<DlqWriter>,
 }
 
+impl Workers {
+    /// Adds what the DLQ store has found with its inventory to the options of a session.
+    pub(crate) fn complete(&self, options: Options) -> Options {
+        let Some(writer) = &self.letters else { return options };
+        Options { dlq_table_names: writer.table_names.clone(), deferral: writer.deferral.clone(), ..options }
+    }
+}
+
 /// Drives a session to its end.
 pub async fn drive<S, K, Stop, Gone>(
     session: &mut Session,
@@ -87,10 +95,12 @@ where
     Stop: Future<Output = ()>,
     Gone: Future<Output = ()>,
 {
+    session.follow_renames();
     drive_within(session, source, sink, workers, signals, clock, || Window::UNLIMITED).await
 }
 
-/// Like [`drive`], for a source that keeps rows in memory. `room` returns what it has left of the session's limits.
+/// Like [`drive`], for a session that was created with its options. `room` returns what a source that keeps rows in
+/// memory has left of the session's limits.
 pub(crate) async fn drive_within<S, K, Stop, Gone>(
     session: &mut Session,
     source: S,
@@ -106,11 +116,6 @@ where
     Stop: Future<Output = ()>,
     Gone: Future<Output = ()>,
 {
-    session.follow_renames();
-    if let Some(writer) = &workers.letters {
-        session.set_dlq_table_names(writer.table_names.clone());
-        session.set_deferral(writer.deferral.clone());
-    }
     let Signals { stop, server_gone, recorder } = signals;
     let inputs = Inputs {
         stop: std::pin::pin!(stop),

@@ -440,7 +440,9 @@ impl Filling<'_> {
         let table_rows = self.rows(held, start.position);
         let workers = self.workers(&mut start).await?;
         let outboxes = self.settings.outboxes().clone();
-        let mut session = Session::new(self.session_settings(), outboxes, start, self.status.clock().now());
+        let options = workers.complete(self.settings.session_options());
+        let mut session =
+            Session::with_options(self.session_settings(), options, outboxes, start, self.status.clock().now());
         let server_gone = async { drop(self.lock.lost().await) };
         let context = Context { settings: &self.settings, status: self.status, stop: self.stop.clone(), server_gone };
         let (driven, _) = table_session::publish(&mut session, table_rows, &mut self.sink, workers, context).await;

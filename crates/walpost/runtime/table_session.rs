@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::port::Window;
 use walpost_core::port::{Checkpoints, TransactionalSink};
 use walpost_core::position::{Checkpoint, Epoch};
 use walpost_core::protocol::lsn::Lsn;
@@ -23,7 +24,7 @@ use walpost_postgres::snapshot::Rows;
 
 use crate::config::Settings;
 use crate::operations::long_reads;
-use crate::runtime::driver::{Checkpointer, Driven, Signals, Workers, drive};
+use crate::runtime::driver::{Checkpointer, Driven, Signals, Workers, drive_within};
 use crate::runtime::signals::Stop;
 use crate::telemetry::health::Limits;
 use crate::telemetry::recorder::Recorder;
@@ -70,8 +71,6 @@ pub(crate) async fn publish(
     context: Context<'_, impl Future<Output = ()>>,
 ) -> (Driven<PostgresError>, bool) {
     let Context { settings, status, mut stop, server_gone } = context;
-    session.set_rate_limit(settings.limits().rate());
-    settings.configure_retries(session);
     let is_complete = Cell::new(false);
     let stop = async {
         tokio::select! {
@@ -82,7 +81,7 @@ pub(crate) async fn publish(
     let mut recorder = Recorder::new(status.clone());
     let signals = Signals { stop, server_gone, recorder: &mut recorder };
     let driven = tokio::select! {
-        driven = drive(session, rows, sink, workers, signals, status.clock()) => driven,
+        driven = drive_within(session, rows, sink, workers, signals, status.clock(), || Window::UNLIMITED) => driven,
         never = stall::tell(status.clone(), limits(settings)) => match never {},
         never = end_stalled_read(settings, status) => match never {},
     };

@@ -82,3 +82,25 @@ impl Snapshot {
         (1..self.xmax.wrapping_sub(xid)).contains(&other.wrapping_sub(xid))
     }
 }
+
+/// A change of name that an operator should know of.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Rename {
+    /// An outbox has a name that no outbox is configured for. Its rows are still published on this connection.
+    Unconfigured {
+        /// The previous name.
+        before: TableName,
+        /// The current name.
+        now: TableName,
+    },
+    /// A skipped table was dropped or its schema was changed, so it may have had an outbox's name for a while.
+    Untraceable {
+        /// The last known name.
+        before: TableName,
+    },
+    /// A table whose changes were skipped has become an outbox.
+    Adopted {
+        /// The current name.
+        now: TableName,
+    },
+}

@@ -3,6 +3,9 @@
 //! A session does no I/O. The driver passes it frames, delivery reports and the current time. The driver then calls
 //! [`Session::poll`] and performs each returned [`Action`], until `poll` returns `None`.
 //!
+//! walpost's own driver creates the session with [`Session::with_options`], and calls [`Session::next_request`] before
+//! each round of polls. The simulation does the same.
+//!
 //! A session lasts for one connection, so no stale relation, open transaction or late delivery report can affect the
 //! next one. Only the state in [`End`] carries over, through the next session's [`Start`].
 //!
@@ -60,6 +63,8 @@ mod commit;
 mod decoder;
 mod deferring;
 mod divergence;
+#[doc(hidden)]
+pub mod options;
 mod outcomes;
 mod renames;
 mod schema_wait;
@@ -74,15 +79,15 @@ pub use api::{Action, Cause, End, Settings};
 use decoder::Decoder;
 pub use decoder::LossyValues;
 pub use divergence::Diverged;
+use options::Options;
 pub use outcomes::{Counters, Notice, SessionError};
 use schema_wait::Wait;
 pub use status::View;
 
-use crate::delivery::attempts::RetryLimits;
 pub use crate::delivery::bisection::Bisection;
 use crate::delivery::dispatcher::Dispatcher;
 use crate::delivery::dlq_tracker::DlqTracker;
-use crate::delivery::ledger::Ledger;
+use crate::delivery::ledger::{Item, Ledger, Origin};
 use crate::delivery::throttle::{RateLimit, Throttle};
 use crate::delivery::transaction::SinkTransaction;
 pub use crate::delivery::transaction::TransactionLimits;
@@ -118,6 +123,8 @@ pub struct Session {
     replay_wait: Option<Wait>,
     /// Whether the session keeps running after it has settled everything before [`Settings::stop_at`].
     awaits_stop: bool,
+    /// See [`Options::small_dlq`].
+    small_dlq: u64,
 }
 
 /// The lifecycle of a session.
@@ -135,13 +142,28 @@ enum Phase {
 impl Session {
     /// Creates a session for a connection that has just started streaming.
     #[must_use]
-    pub fn new(settings: Settings, outboxes: Outboxes, mut start: Start, now: Moment) -> Self {
+    pub fn new(settings: Settings, outboxes: Outboxes, start: Start, now: Moment) -> Self {
+        Self::with_options(settings, Options::default(), outboxes, start, now)
+    }
+
+    /// Unstable. Like [`new`](Self::new), with all that walpost itself sets.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_options(
+        settings: Settings,
+        options: Options,
+        outboxes: Outboxes,
+        mut start: Start,
+        now: Moment,
+    ) -> Self {
         let inventory = std::mem::take(&mut start.inventory);
         let ledger = Ledger::new(start.first_ticket, start.position, start.commit_time);
         let backoff =
             |part| Backoff::new(settings.retry_initial, settings.retry_ceiling, start.seed.wrapping_add(part));
         let mut dlq = DlqTracker::new(settings.poison.clone(), inventory, backoff(2));
         dlq.fields = RowFields::new(&outboxes);
+        dlq.table_names = options.dlq_table_names;
+        dlq.deferral = options.deferral;
         let capacity = Window { records: settings.max_records, bytes: settings.max_bytes };
         let mut dispatcher = Dispatcher::new(ledger, dlq, backoff(0), capacity);
         if settings.grouping.is_some() {
@@ -151,8 +173,16 @@ impl Session {
             bisection.retain_rows(|row| row.timeline == start.timeline);
             dispatcher.enable_transactions(bisection);
         }
+        dispatcher.throttle = Throttle::new(options.rate_limit);
+        dispatcher.retry_limits = options.retry_limits;
+        dispatcher.set_isolates_keys(options.isolates_keys);
+        let mut decoder = Decoder::new(outboxes, settings.poison.on_bad_row, &start);
+        decoder.catalog.unlisted.tables = options.unlisted_tables;
+        if options.follows_renames {
+            decoder.catalog.follow_renames();
+        }
         Self {
-            decoder: Decoder::new(outboxes, settings.poison.on_bad_row, &start),
+            decoder,
             dispatcher,
             feedback: Feedback::new(settings.feedback.clone(), &start, now),
             sink_transaction: settings.grouping.clone().map(SinkTransaction::new),
@@ -162,7 +192,8 @@ impl Session {
             polled_at: now,
             is_reply_pending: false,
             replay_wait: None,
-            awaits_stop: false,
+            awaits_stop: options.awaits_stop,
+            small_dlq: options.small_dlq,
             settings,
         }
     }
@@ -183,31 +214,6 @@ impl Session {
     /// Limits the rate at which records are published.
     pub fn set_rate_limit(&mut self, limit: RateLimit) {
         self.dispatcher.throttle = Throttle::new(limit);
-    }
-
-    /// Unstable. Retries a rejected record within these limits before the dead-letter policy applies.
-    #[doc(hidden)]
-    pub fn set_retry_limits(&mut self, limits: RetryLimits) {
-        self.dispatcher.retry_limits = limits;
-    }
-
-    /// Unstable. Sets the names under which the inventory's dead letters are stored, so that parking follows a rename.
-    #[doc(hidden)]
-    pub fn set_dlq_table_names(&mut self, names: crate::dlq::TableNames) {
-        self.dispatcher.dlq.table_names = names;
-    }
-
-    /// Unstable. Declares whether the sink isolates keys, so that a failure need not stop the other keys.
-    #[doc(hidden)]
-    pub fn set_isolates_keys(&mut self, isolates_keys: bool) {
-        self.dispatcher.set_isolates_keys(isolates_keys);
-    }
-
-    /// Unstable. Makes the session wait for [`stop`](Self::stop) at [`Settings::stop_at`], and replay dead letters
-    /// meanwhile.
-    #[doc(hidden)]
-    pub fn set_awaits_stop(&mut self, awaits_stop: bool) {
-        self.awaits_stop = awaits_stop;
     }
 
     /// Unstable. Reports that the broker is unreachable, so that this time counts toward no retry limit.
@@ -249,6 +255,18 @@ impl Session {
             self.end(Cause::Broken(error), now);
         }
         self.check_invariants();
+    }
+
+    /// Passes a row to the dispatcher, unless the DLQ shows that an earlier session has settled it.
+    #[inline]
+    fn admit(&mut self, item: Item) {
+        if !self.dispatcher.dlq.deferral.in_wal_order.is_empty()
+            && let Origin::Log(row) = &item.origin
+            && self.dispatcher.dlq.is_settled(item.identity, row)
+        {
+            return self.decoder.count_as_skipped();
+        }
+        self.dispatcher.admit(item);
     }
 
     /// Reports that the sink did not accept the record of an [`Action::Publish`].

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use walpost_core::internal::RetryLimits;
+use walpost_core::wal::session::options::Options;
 use walpost_core::wal::{feedback, session};
 
 use super::Settings;
@@ -20,10 +21,15 @@ impl Settings {
         self.retry_limits
     }
 
-    /// Applies what the released settings of a session cannot hold.
-    pub(crate) fn configure_retries(&self, session: &mut session::Session) {
-        session.set_retry_limits(self.retry_limits);
-        session.set_isolates_keys(self.destination.is_some());
+    /// Returns what the released settings of a session cannot hold.
+    pub(crate) fn session_options(&self) -> Options {
+        Options {
+            rate_limit: self.limits().rate(),
+            retry_limits: self.retry_limits,
+            isolates_keys: self.destination.is_some(),
+            follows_renames: true,
+            ..Options::default()
+        }
     }
 
     /// Returns the settings that the core session needs.

@@ -12,8 +12,8 @@ use walpost_core::port::{Refusal, Source, Ticket, TransactionalSink};
 use walpost_core::position::Progress;
 use walpost_core::protocol::frame::StatusUpdate;
 use walpost_core::time::Moment;
-use walpost_core::wal::internal::{DeferRows as _, FollowRenames as _, Rename};
-use walpost_core::wal::session::Action;
+use walpost_core::wal::internal::Rename;
+use walpost_core::wal::session::{Action, options};
 
 use super::Driver;
 use super::dlq_writer::Request;
@@ -30,7 +30,7 @@ impl<S: Source> Driver<'_, S> {
             {
                 self.session.receive(&frame, now);
             }
-            self.request_name();
+            self.perform_requests();
             if let Some(operation) = self.perform_all(sink.as_deref_mut(), now) {
                 return Some(operation);
             }
@@ -41,13 +41,17 @@ impl<S: Source> Driver<'_, S> {
     }
 
     /// Starts the lookup of a table name that the stream waits for, and logs the renames that earlier ones found.
-    fn request_name(&mut self) {
-        if let Some(request) = self.session.take_name_request()
-            && let Err(reason) = self.describer.request_name(request)
-        {
-            self.on_describe_failed(reason);
+    fn perform_requests(&mut self) {
+        while let Some(request) = self.session.next_request() {
+            match request {
+                options::Request::LookUpName(request) => {
+                    if let Err(reason) = self.describer.request_name(request) {
+                        self.on_describe_failed(reason);
+                    }
+                }
+                options::Request::ReportRename(rename) => report_rename(&rename),
+            }
         }
-        self.session.take_renames().iter().for_each(report_rename);
     }
 
     /// Performs actions until none is left or a sink operation is due. Without a sink, nothing is published.

@@ -4,7 +4,6 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::Marked;
 use walpost_core::port::{Delivery, Source, Ticket};
 use walpost_core::time::Timestamp;
-use walpost_core::wal::internal::{DeferRows as _, FollowRenames as _};
 
 use super::checkpointer::StoreFailure;
 use super::describer::{self, DescribeError};

@@ -168,8 +168,9 @@ impl Supervisor {
         let start =
             session::Start { inventory, lessons, first_ticket, ..session::Start::at(position, NO_TIMELINE, self.seed) };
         let (settings, status) = (&self.settings, &SharedStatus::new(self.clock));
-        let mut session = Session::new(
+        let mut session = Session::with_options(
             table_session::session_settings(settings),
+            workers.complete(settings.session_options()),
             settings.all_outboxes().clone(),
             start,
             self.clock.now(),

@@ -9,7 +9,6 @@ use walpost_core::internal::Finding;
 use walpost_core::port::{Sink, TransactionalSink as _};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::wal::internal::DeferRows as _;
 use walpost_core::wal::session::{Cause, End, Session, Start};
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::{Class, Error as PostgresError};
@@ -62,7 +61,7 @@ impl Supervisor {
             .then(|| Marker::set(&sql, publisher::source(&self.settings), checkpoint.commit_time));
         let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
         let unlisted = Unlisted::new(&sql, self.configured.clone(), unlisted, awaited, &beginning);
-        let mut session = self.new_session(beginning, &unlisted);
+        let mut session = self.new_session(beginning, &workers, &unlisted);
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
         let status = self.recorder.status().clone();
@@ -137,16 +136,14 @@ impl Supervisor {
         self.sink.needs_reopening() && session.checkpointed_position() > start
     }
 
-    fn new_session(&self, start: Start, unlisted: &Unlisted<'_>) -> Session {
-        let outboxes = self.settings.all_outboxes().clone();
-        let mut session = Session::new(self.session_settings.clone(), outboxes, start, self.clock.now());
-        session.set_rate_limit(self.settings.limits().rate());
-        session.set_awaits_stop(self.awaits_stop);
-        self.settings.configure_retries(&mut session);
+    fn new_session(&self, start: Start, workers: &Workers, unlisted: &Unlisted<'_>) -> Session {
+        let mut options = workers.complete(self.settings.session_options());
+        options.awaits_stop = self.awaits_stop;
         if self.settings.dead_letter().defers {
-            session.defer_tables(unlisted.tables.clone());
+            options.unlisted_tables.clone_from(&unlisted.tables);
         }
-        session
+        let outboxes = self.settings.all_outboxes().clone();
+        Session::with_options(self.session_settings.clone(), options, outboxes, start, self.clock.now())
     }
 
     fn announce(&mut self, connection: &Connection, on_first_stream: &impl Fn()) {

@@ -9,9 +9,6 @@ use crate::dlq::{Inventory, KeyTexts, ParkingKey};
 use crate::port::Ticket;
 use crate::table::TableName;
 
-/// An inventory of at most this many dead letters is cheap.
-const SMALL_DLQ: u64 = 500;
-
 impl DlqTracker {
     pub(super) fn require_inventory(&mut self) {
         self.needs_whole_inventory = true;
@@ -31,10 +28,10 @@ impl DlqTracker {
     }
 
     /// Returns the keys whose being empty would make the requested inventory unnecessary.
-    pub(crate) fn take_emptied_keys(&mut self) -> Option<Vec<ParkingKey>> {
+    pub(crate) fn take_emptied_keys(&mut self, small_dlq: u64) -> Option<Vec<ParkingKey>> {
         let mut keys = std::mem::take(&mut self.emptied_keys);
         keys.retain(|key| self.is_emptied(key));
-        (!self.needs_whole_inventory && self.open.count > SMALL_DLQ).then_some(keys)
+        (!self.needs_whole_inventory && self.open.count > small_dlq).then_some(keys)
     }
 
     /// Handles the store's confirmation that those keys are empty. A key that has parked a row since stays parked.

@@ -11,7 +11,7 @@
 //! A relation is an outbox if its name in the stream or its current name matches. If both match, the current name
 //! applies where the stream's may be stale. Later servers report every rename, so they need no repeated lookups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::shape::Shape;
 use super::{Catalog, Entry, Undescribed};
@@ -20,7 +20,7 @@ use crate::protocol::pgoutput::Relation;
 use crate::router::Input;
 use crate::router::outbox::Outbox;
 use crate::table::TableName;
-use crate::wal::internal::{Location, NameLookup, NameRequest, Rename, Schemas, Snapshot};
+use crate::table::name_lookup::{Location, NameLookup, NameRequest, Rename, Schemas, Snapshot};
 
 /// The transaction ID of rows that were read from a table and not from the WAL. PostgreSQL never assigns it.
 const NO_TRANSACTION: u32 = 0;
@@ -38,7 +38,7 @@ pub(super) struct Names {
     awaited: Option<u32>,
     /// The lookup for that relation, until the driver takes it.
     request: Option<NameRequest>,
-    renames: Vec<Rename>,
+    renames: VecDeque<Rename>,
 }
 
 /// The transactions for which the known names are valid.
@@ -79,7 +79,7 @@ impl Names {
     /// Reports that a table has become an outbox after some of its changes were skipped.
     pub(super) fn report_adoption(&mut self, now: TableName) {
         if self.is_enabled {
-            self.renames.push(Rename::Adopted { now });
+            self.renames.push_back(Rename::Adopted { now });
         }
     }
 
@@ -189,8 +189,8 @@ impl Catalog {
                 self.undescribed = Some(Undescribed { index, shape, is_requested: false });
             }
             _ if !may_be_stale => watched.schema_xmin = schema.filter(|_| !is_outbox).map(|schema| schema.xmin),
-            _ if !is_outbox => names.renames.push(Rename::Untraceable { before }),
-            (Some(now), _) => names.renames.push(Rename::Unconfigured { before, now }),
+            _ if !is_outbox => names.renames.push_back(Rename::Untraceable { before }),
+            (Some(now), _) => names.renames.push_back(Rename::Unconfigured { before, now }),
             // The rows of a dropped outbox keep its last name.
             (None, _) => {}
         }
@@ -223,8 +223,13 @@ impl Catalog {
         }
     }
 
-    pub(crate) fn take_renames(&mut self) -> Vec<Rename> {
-        std::mem::take(&mut self.current_names.renames)
+    pub(crate) fn next_rename(&mut self) -> Option<Rename> {
+        self.current_names.renames.pop_front()
+    }
+
+    #[cfg(test)]
+    fn take_renames(&mut self) -> Vec<Rename> {
+        std::mem::take(&mut self.current_names.renames).into()
     }
 }
 

@@ -9,6 +9,7 @@
 //! | [`exactly_once`] | drives the session in exactly-once mode |
 //! | [`server`] | simulates PostgreSQL, and checks that no confirmed position skips an unsettled event |
 //! | [`streaming`] | sends some of its transactions with protocol 2, through the reassembler |
+//! | [`shipped`] | adds what only walpost's own driver does: options, lookups of names, a schema registry |
 //! | [`broker`] | simulates the sink |
 //! | [`dlq_store`] | simulates the DLQ store and its operator, and checks each dead letter |
 //! | [`oracle`] | checks what consumers read against what was committed |
@@ -27,6 +28,7 @@ mod model;
 mod oracle;
 mod scenario;
 pub(in crate::wal) mod server;
+mod shipped;
 mod streaming;
 pub(in crate::wal) mod world;
 
@@ -48,6 +50,8 @@ const SEEDS: u64 = 3000;
 const ISOLATING_SEEDS: u64 = 1_000_000_000;
 /// From this seed on, and likewise among the isolating ones, the relay defers the rows of a closed route.
 const DEFERRING_SEEDS: u64 = 500_000_000;
+/// From this seed on, and likewise in each of those ranges, the session is driven as walpost's own driver does.
+const SHIPPED_SEEDS: u64 = 250_000_000;
 const DAY: Duration = Duration::from_secs(86_400);
 /// The number of transactions that a busy writer commits at a time.
 const BUSY_COMMITS: u64 = 4;
@@ -119,6 +123,9 @@ impl World {
         self.step_dlq();
         if self.random.one_in(self.rates.describe) {
             self.finish_describing();
+        }
+        if let Some(shipped) = &mut self.shipped {
+            shipped.toggle_registry();
         }
         if self.random.one_in(30) {
             self.describe_unrequested();
@@ -282,6 +289,13 @@ impl World {
         self.store.is_down = false;
         self.catalog.is_down = false;
         self.dlq.is_down = false;
+        if let Some(shipped) = &mut self.shipped {
+            shipped.stop_faults();
+            // A session with a last position would never read the rest.
+            if self.session.settings.stop_at.is_some() {
+                self.kill();
+            }
+        }
         if self.settings.poison.on_bad_row != OnBadRow::Stop {
             self.oracle.events.iter_mut().for_each(|event| event.is_bad = false);
             self.is_config_fixed = true;
@@ -353,12 +367,20 @@ impl Violation {
     }
 }
 
-fn run(seed: u64, trace: Option<Vec<String>>) -> Result<Coverage, Violation> {
+/// The cases that only the runs with [`shipped`] reach.
+#[derive(Debug, Default, Clone, Copy)]
+struct ShippedCoverage {
+    shared: shipped::Coverage,
+    unparked: u64,
+}
+
+fn run(seed: u64, trace: Option<Vec<String>>) -> Result<(Coverage, ShippedCoverage), Violation> {
     let mut world = World::new(seed, trace);
-    world.broker.isolates_keys = seed >= ISOLATING_SEEDS;
-    world.session.set_isolates_keys(world.broker.isolates_keys);
     match catch_unwind(AssertUnwindSafe(|| world.run())) {
-        Ok(()) => Ok(world.coverage),
+        Ok(()) => {
+            let shared = world.shipped.map(|shipped| shipped.coverage).unwrap_or_default();
+            Ok((world.coverage, ShippedCoverage { shared, unparked: world.unparked }))
+        }
         Err(panic) => Err(Violation::of(&*panic, world.trace)),
     }
 }
@@ -382,21 +404,34 @@ fn invariants_hold_for_every_seed() {
         Some(seed) => vec![seed],
         None => {
             let others = [ISOLATING_SEEDS, DEFERRING_SEEDS, ISOLATING_SEEDS + DEFERRING_SEEDS];
-            (0..count).chain(others.into_iter().flat_map(|first| first..first + count / 2)).collect()
+            let mut seeds = Vec::from_iter(0..count);
+            for first in others {
+                seeds.extend(first..first + count / 2);
+            }
+            for first in [0].into_iter().chain(others) {
+                seeds.extend(first + SHIPPED_SEEDS..first + SHIPPED_SEEDS + count / 4);
+            }
+            seeds
         }
     };
     let mut total = Coverage::default();
+    let mut shipped = ShippedCoverage::default();
     let runs = seeds.len();
     for seed in seeds {
         // Runs are deterministic, so only a failed seed is run again with tracing.
         match run(seed, None).or_else(|_| run(seed, Some(Vec::new()))) {
-            Ok(coverage) => total.add(coverage),
+            Ok((coverage, of_shipped)) => {
+                total.add(coverage);
+                shipped.shared.add(of_shipped.shared);
+                shipped.unparked += of_shipped.unparked;
+            }
             Err(Violation { message, trace }) => {
                 let shown = trace[trace.len().saturating_sub(TRACE_LINES)..].join("\n");
                 panic!("{shown}\n\nseed {seed}: {message}\nreplay it with WALPOST_SEED={seed}");
             }
         }
     }
-    println!("{total:?}");
-    assert!(runs < 500 || total.is_complete(), "the simulation no longer covers every case: {total:?}");
+    println!("{total:?} {shipped:?}");
+    let is_complete = total.is_complete() && shipped.shared.is_complete() && shipped.unparked > 0;
+    assert!(runs < 500 || is_complete, "the simulation no longer covers every case: {total:?} {shipped:?}");
 }

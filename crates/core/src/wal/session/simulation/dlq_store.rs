@@ -34,7 +34,8 @@ pub(super) struct DlqStore {
 pub(super) enum StoreCommand {
     DeadLetter(Ticket, Box<DeadLetter>),
     Conclude(DeadLetterId, Conclusion),
-    Inventory,
+    /// With keys, the store may only confirm that those are empty.
+    Inventory(Option<Vec<ParkingKey>>),
 }
 
 /// The store's answer to a command.
@@ -43,6 +44,7 @@ pub(super) enum StoreAnswer {
     DeadLetter(Ticket, bool),
     Concluded(DeadLetterId),
     Inventory(Inventory),
+    Unparked(Vec<ParkingKey>),
 }
 
 #[derive(Debug, Clone)]
@@ -65,6 +67,10 @@ struct Entry {
     seen_closed_at: Option<usize>,
 }
 
+fn has_one_of(entry: &Entry, keys: &[ParkingKey]) -> bool {
+    entry.dead_letter.parking_key.as_ref().is_some_and(|key| keys.contains(key))
+}
+
 impl DlqStore {
     /// Executes the first command, and returns the answer.
     pub(super) fn perform(&mut self, oracle: &mut Oracle) -> Option<StoreAnswer> {
@@ -76,8 +82,20 @@ impl DlqStore {
                 self.conclude(id, &conclusion, oracle);
                 StoreAnswer::Concluded(id)
             }
-            StoreCommand::Inventory => StoreAnswer::Inventory(self.inventory()),
+            StoreCommand::Inventory(Some(keys)) if self.are_unparked(&keys) => StoreAnswer::Unparked(keys),
+            StoreCommand::Inventory(_) => StoreAnswer::Inventory(self.inventory()),
         })
+    }
+
+    fn are_unparked(&self, keys: &[ParkingKey]) -> bool {
+        !self.open().any(|entry| has_one_of(entry, keys))
+    }
+
+    /// Notes that the session knows these keys to be empty.
+    pub(super) fn unparked(&mut self, keys: &[ParkingKey], oracle: &Oracle) {
+        for entry in self.entries.iter_mut().filter(|entry| !entry.is_open && has_one_of(entry, keys)) {
+            entry.seen_closed_at.get_or_insert(oracle.events.len());
+        }
     }
 
     /// Discards all commands, because the store failed or the session ended. Some may be executed first, without an

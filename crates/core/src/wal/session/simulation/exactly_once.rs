@@ -23,10 +23,11 @@ use failures::{FailureHistory, Published};
 
 use super::dlq_store::{DlqStore, event_of};
 use super::oracle::Oracle;
-use super::scenario::{next_session, random_settings};
+use super::scenario::{random_settings, with_retries};
 use super::server::{BadRates, Server, Stream};
-use super::world::{configured, describe, note};
-use super::{BUSY_COMMITS, DAY, MARKED_LIMIT, TRACE_LINES, Violation, number_from_environment};
+use super::shipped::{self, Shipped};
+use super::world::{configured, describe, note, with_registry};
+use super::{BUSY_COMMITS, DAY, MARKED_LIMIT, SHIPPED_SEEDS, TRACE_LINES, Violation, number_from_environment};
 use crate::delivery::ledger::Origin;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{Conclusion, DeadLetterId, OnBadRow, OnClosedRoute, Policy};
@@ -84,6 +85,8 @@ struct World {
     has_transaction_failed: bool,
     /// When delivery became blocked in the middle of a source transaction.
     held_since: Option<Moment>,
+    /// Set if the session is driven as walpost's own driver does.
+    shipped: Option<Shipped>,
     sessions: u64,
     coverage: Coverage,
     /// The steps of the run. Recorded only when a failed seed is run again.
@@ -101,7 +104,12 @@ impl World {
         };
         let settings = Settings { grouping: Some(grouping), ..random_settings(&mut random) };
         let fault_rate = random.pick(&[0, 10, 40, 200]);
-        Self::of(random, settings, fault_rate, trace)
+        let mut world = Self::of(random, settings, fault_rate, trace);
+        if seed >= SHIPPED_SEEDS {
+            world.shipped = Some(Shipped::new(seed));
+            world.begin();
+        }
+        world
     }
 
     /// Creates a world that injects a fault once in `fault_rate` steps, or never if 0.
@@ -140,6 +148,7 @@ impl World {
             keepalive_rate: 6,
             has_transaction_failed: false,
             held_since: None,
+            shipped: None,
             sessions: 1,
             coverage: Coverage::default(),
             trace,
@@ -150,6 +159,9 @@ impl World {
         self.perform();
         for _ in 0..STEPS {
             self.step();
+        }
+        if let Some(shipped) = &mut self.shipped {
+            shipped.stop_faults();
         }
         self.stop_faults();
         self.until_while("busy keys are unparked", Self::keep_busy, |world| {
@@ -183,6 +195,9 @@ impl World {
             self.session.set_window(self.random.window());
         }
         self.describe();
+        if let Some(shipped) = &mut self.shipped {
+            shipped.toggle_registry();
+        }
         if self.random.one_in(4) {
             let limit = self.random.index(4) + 1;
             self.poll_marked(limit);
@@ -333,12 +348,22 @@ impl World {
             ..start(&self.server, self.stored, self.random.next())
         };
         note!(self, "connected: {start:?}");
-        self.session = next_session(&self.settings, configured(self.is_config_fixed), start, self.now);
+        let mut options = with_retries(&start);
+        let mut outboxes = configured(self.is_config_fixed);
+        if let Some(shipped) = &mut self.shipped {
+            options = shipped.begin(options, &start);
+            outboxes = with_registry(self.is_config_fixed);
+        }
+        self.session = Session::with_options(self.settings.clone(), options, outboxes, start, self.now);
         self.stream = Some(self.server.stream(self.stored, &mut self.random));
     }
 
     fn perform(&mut self) {
         for _ in 0..10_000 {
+            if let Some(shipped) = &mut self.shipped {
+                shipped.take_requests(&mut self.session, self.requested.is_some());
+                shipped.query(&mut self.session, None);
+            }
             match self.session.poll(self.now) {
                 None => {
                     assert!(
@@ -468,6 +493,10 @@ impl World {
         note!(self, "commit {} failed: {has_failed}", progress.position);
         let failure = Failure::new(Class::Sink, "no answer");
         self.session.committed(if has_failed { Err(failure) } else { Ok(()) }, self.now);
+        // The request may have been sent twice, so the producer needs a new epoch.
+        if !has_failed && self.shipped.is_some() && self.random.one_in(4 * self.broker.fault_rate) {
+            self.session.sink_closed(self.now);
+        }
         if !has_failed {
             self.begun.clear();
             self.check_counts();
@@ -575,13 +604,21 @@ impl World {
                 return;
             };
             note!(self, "receive {}", describe(&frame));
-            self.session.receive(&frame, self.now);
+            let stale = self.shipped.as_ref().and_then(|shipped| shipped.with_stale_name(&frame));
+            self.session.receive(&stale.unwrap_or(frame), self.now);
         }
     }
 
     fn describe(&mut self) {
+        if let Some(shipped) = &mut self.shipped {
+            shipped.answer(&mut self.session, &self.server);
+        }
         if let (Some(stream), Some(relation)) = (&self.stream, self.requested.take()) {
-            self.session.described(relation, &stream.description(relation));
+            let mut description = stream.description(relation);
+            if self.shipped.is_some() {
+                description = Shipped::with_all_types(description);
+            }
+            self.session.described(relation, &description);
         }
     }
 
@@ -609,7 +646,9 @@ impl World {
             Cause::Stopped => {
                 let is_late = self.now.since(self.stopped_at.unwrap_or_default()) >= self.settings.drain_timeout;
                 let could_commit = self.broker.is_open() && self.stream.is_some() && !is_late && !self.has_jumped;
-                assert!(!could_commit, "a stop did not commit although it could have");
+                // A stop does not wait for a registry.
+                let lacks_schema = self.shipped.as_ref().is_some_and(|shipped| shipped.has_awaited_schema);
+                assert!(!could_commit || lacks_schema, "a stop did not commit although it could have");
             }
             Cause::SourceLost | Cause::Silent => {}
             Cause::Broken(SessionError::Row { .. }) if stops => self.is_config_fixed = true,
@@ -670,33 +709,39 @@ fn start(server: &Server, position: Lsn, seed: u64) -> Start {
     Start::at(position, Timeline(server.timeline), seed)
 }
 
-fn run(seed: u64, trace: Option<Vec<String>>) -> Result<Coverage, Violation> {
+fn run(seed: u64, trace: Option<Vec<String>>) -> Result<(Coverage, shipped::Coverage), Violation> {
     let mut world = World::new(seed, trace);
     match catch_unwind(AssertUnwindSafe(|| world.run())) {
-        Ok(()) => Ok(world.coverage),
+        Ok(()) => Ok((world.coverage, world.shipped.map(|shipped| shipped.coverage).unwrap_or_default())),
         Err(panic) => Err(Violation::of(&*panic, world.trace)),
     }
 }
 
 #[test]
 fn delivers_each_event_exactly_once_for_every_seed() {
-    let seeds = match number_from_environment("WALPOST_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number_from_environment("WALPOST_SEEDS").unwrap_or(SEEDS),
+    let count = number_from_environment("WALPOST_SEEDS").unwrap_or(SEEDS);
+    let seeds: Vec<u64> = match number_from_environment("WALPOST_SEED") {
+        Some(seed) => vec![seed],
+        None => (0..count).chain(SHIPPED_SEEDS..SHIPPED_SEEDS + count / 2).collect(),
     };
-    let runs = seeds.end - seeds.start;
+    let runs = seeds.len();
     let mut seen = Coverage::default();
+    let mut shipped = shipped::Coverage::default();
     for seed in seeds {
         // Runs are deterministic, so only a failed seed is run again with tracing.
         match run(seed, None).or_else(|_| run(seed, Some(Vec::new()))) {
-            Ok(coverage) => seen.add(coverage),
+            Ok((coverage, of_shipped)) => {
+                seen.add(coverage);
+                shipped.add(of_shipped);
+            }
             Err(Violation { message, trace }) => {
                 let shown = trace[trace.len().saturating_sub(TRACE_LINES)..].join("\n");
                 panic!("{shown}\n\nseed {seed}: {message}\nreplay it with WALPOST_SEED={seed}");
             }
         }
     }
-    println!("{seen:?}");
+    println!("{seen:?} {shipped:?}");
+    assert!(runs < 500 || shipped.is_complete(), "the simulation no longer covers every case: {shipped:?}");
     assert!(
         runs < 500 || seen.clone().counts().iter().all(|count| **count > 0),
         "the simulation no longer covers every case: {seen:?}"

@@ -226,7 +226,8 @@ impl SessionModel {
     /// Checks that the session has published every record that it may publish now.
     fn check_nothing_waits_needlessly(&self, session: &Session) {
         let is_held = session.stall_reason().is_some() || !session.dispatcher.has_more() || !session.is_reading();
-        if is_held || self.is_full || self.bisection.awaits_reset() {
+        let is_throttled = session.dispatcher.throttle.is_on();
+        if is_held || is_throttled || self.is_full || self.bisection.awaits_reset() {
             return;
         }
         let ledger = &session.dispatcher.ledger;

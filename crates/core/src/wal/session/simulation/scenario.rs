@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use crate::dlq::{OnBadRow, OnClosedRoute, Policy};
 use crate::internal::{RetryLimit, RetryLimits};
-use crate::router::outbox::Outboxes;
-use crate::time::Moment;
 use crate::util::random::Random;
 use crate::wal::feedback;
-use crate::wal::session::{Session, Settings, Start};
+use crate::wal::session::options::Options;
+use crate::wal::session::{Settings, Start};
 
 /// How often each fault or event occurs. A value of `n` means once in `n` opportunities, and 0 means never.
 #[derive(Debug, Default, Clone, Copy)]
@@ -223,10 +222,8 @@ impl Coverage {
     }
 }
 
-/// Creates a session. A quarter of them retry a rejected record once.
-pub(super) fn next_session(settings: &Settings, outboxes: Outboxes, start: Start, now: Moment) -> Session {
+/// Returns the options that every run has. A quarter of the sessions retry a rejected record once.
+pub(super) fn with_retries(start: &Start) -> Options {
     let limit = RetryLimit { attempts: (start.first_ticket.0 % 4 == 1).then_some(2), time: None };
-    let mut session = Session::new(settings.clone(), outboxes, start, now);
-    session.set_retry_limits(RetryLimits { row: limit, route: limit });
-    session
+    Options { retry_limits: RetryLimits { row: limit, route: limit }, ..Options::default() }
 }

@@ -8,9 +8,10 @@ use super::broker::Broker;
 use super::dlq_store::{self, DlqStore, StoreAnswer, StoreCommand};
 use super::model::SessionModel;
 use super::oracle::{Defect, Oracle};
-use super::scenario::{Coverage, Rates, next_session, random_settings};
+use super::scenario::{Coverage, Rates, random_settings, with_retries};
 use super::server::{Server, Stream, TABLES};
-use super::{DEFERRING_SEEDS, ISOLATING_SEEDS};
+use super::shipped::{Registry, Shipped};
+use super::{DEFERRING_SEEDS, ISOLATING_SEEDS, SHIPPED_SEEDS};
 use crate::diagnostics::failure::Class;
 use crate::dlq::{Inventory, Marked, OnBadRow, OnClosedRoute, Request};
 use crate::port::Delivery;
@@ -24,7 +25,7 @@ use crate::table::TableName;
 use crate::table::description::Description;
 use crate::time::{Moment, Timestamp};
 use crate::util::random::Random;
-use crate::wal::internal::DeferRows as _;
+use crate::wal::session::options::Options as SessionOptions;
 use crate::wal::session::{Action, Cause, End, Session, SessionError, Settings, Start};
 
 /// A session and all the simulated components around it.
@@ -44,10 +45,15 @@ pub(super) struct World {
     pub(super) is_config_fixed: bool,
     pub(super) settings: Settings,
     pub(super) session: Session,
+    first_start: Start,
     pub(super) model: SessionModel,
     pub(super) stream: Option<Stream>,
     /// The earlier delivery reports of this process, each with the number of its session. The sink may repeat them.
     pub(super) old_reports: Vec<(u64, Delivery)>,
+    /// Set if the session is driven as walpost's own driver does.
+    pub(super) shipped: Option<Shipped>,
+    /// How often the store has confirmed that keys are empty, in place of an inventory.
+    pub(super) unparked: u64,
     pub(super) rates: Rates,
     pub(super) coverage: Coverage,
     /// The steps of the run. Recorded only when a failed seed is run again.
@@ -95,8 +101,26 @@ impl World {
         let mut world = Self::of(random, settings, rates, trace);
         world.dlq.defers = defers;
         world.dlq.is_table = defers || seed.is_multiple_of(2);
-        world.session.set_deferral(world.dlq.deferral(&world.oracle));
+        world.broker.isolates_keys = seed >= ISOLATING_SEEDS;
+        world.shipped = (seed % DEFERRING_SEEDS >= SHIPPED_SEEDS).then(|| Shipped::new(seed));
+        let start = world.first_start.clone();
+        world.session = world.new_session(SessionOptions::default(), start);
         world
+    }
+
+    fn new_session(&mut self, mut options: SessionOptions, start: Start) -> Session {
+        options.isolates_keys = self.broker.isolates_keys;
+        options.deferral = self.dlq.deferral(&self.oracle);
+        let mut settings = self.settings.clone();
+        let Some(shipped) = &mut self.shipped else {
+            return Session::with_options(settings, options, configured(self.is_config_fixed), start, self.now);
+        };
+        let mut options = shipped.begin(options, &start);
+        if let Some((position, awaits_stop)) = shipped.last_position(&self.server) {
+            settings.stop_at = Some(position);
+            options.awaits_stop = awaits_stop;
+        }
+        Session::with_options(settings, options, with_registry(self.is_config_fixed), start, self.now)
     }
 
     pub(super) fn of(mut random: Random, settings: Settings, rates: Rates, trace: Option<Vec<String>>) -> Self {
@@ -123,8 +147,11 @@ impl World {
             is_config_fixed: false,
             settings,
             session,
+            first_start: start,
             stream,
             old_reports: Vec::new(),
+            shipped: None,
+            unparked: 0,
             rates,
             coverage: Coverage::default(),
             trace,
@@ -134,6 +161,7 @@ impl World {
     /// Performs the session's actions until it has none left or it ends.
     pub(super) fn perform(&mut self) {
         for _ in 0..10_000 {
+            self.before_poll();
             match self.session.poll(self.now) {
                 None => {
                     assert!(self.session.poll(self.now).is_none(), "poll returned an action right after None");
@@ -163,7 +191,8 @@ impl World {
                     let is_for_replay = self.session.dispatcher.dlq.awaits_description_of(relation);
                     let is_expected = is_for_replay || self.model.undescribed == Some(relation);
                     assert!(is_expected, "the table needs no description");
-                    assert!(self.catalog.requested.is_none(), "a describe request is already outstanding");
+                    let is_looking_up = self.shipped.as_ref().is_some_and(|shipped| shipped.lookup.is_some());
+                    assert!(self.catalog.requested.is_none() && !is_looking_up, "a query is already outstanding");
                     self.catalog.requested = Some(relation);
                 }
                 Some(Action::SetAside(ticket, dead_letter)) => {
@@ -178,7 +207,8 @@ impl World {
                 Some(Action::TakeInventory) => {
                     note!(self, "take the inventory");
                     self.coverage.inventories += 1;
-                    self.submit(StoreCommand::Inventory);
+                    let keys = if self.shipped.is_some() { self.session.take_emptied_keys() } else { None };
+                    self.submit(StoreCommand::Inventory(keys));
                 }
                 Some(Action::ResetSink) => {
                     note!(self, "reset the sink");
@@ -201,6 +231,21 @@ impl World {
             }
         }
         panic!("the session never stops returning actions");
+    }
+
+    /// Does what walpost's own driver does between two polls.
+    fn before_poll(&mut self) {
+        let Some(shipped) = &mut self.shipped else { return };
+        shipped.take_requests(&mut self.session, self.catalog.requested.is_some());
+        shipped.query(&mut self.session, self.model.in_flight.first().copied());
+        if self.broker.is_down {
+            self.session.note_outage();
+        }
+        // The next poll stops a session that has settled everything before its last position.
+        if self.session.has_settled_until_stop_at() && !self.session.awaits_stop {
+            self.model.ending_since.get_or_insert(self.now);
+            self.model.was_stopped = true;
+        }
     }
 
     pub(super) fn check(&mut self) {
@@ -264,6 +309,11 @@ impl World {
                     self.dlq.inventoried(&self.oracle);
                     self.session.inventoried(inventory);
                 }
+                StoreAnswer::Unparked(keys) => {
+                    self.unparked += 1;
+                    self.dlq.unparked(&keys, &self.oracle);
+                    self.session.unparked(keys);
+                }
             }
             self.check();
         }
@@ -295,7 +345,15 @@ impl World {
             };
             note!(self, "receive {}", describe(&frame));
             let before = self.session.watermark();
-            self.model.receiving(&frame);
+            // The driver reports the first bytes of a frame before it has all of them.
+            if self.shipped.is_some() {
+                self.session.heard(self.now);
+            }
+            let stale = self.shipped.as_ref().and_then(|shipped| shipped.with_stale_name(&frame));
+            if stale.is_none() {
+                self.model.receiving(&frame);
+            }
+            let frame = stale.unwrap_or(frame);
             self.session.receive(&frame, self.now);
             self.model.received(&frame, before, &self.session);
             self.check();
@@ -319,7 +377,7 @@ impl World {
 
     fn settle(&mut self, delivery: Delivery, is_awaited: bool) {
         let before = self.session.counters().stale_reports;
-        self.session.delivery_reported(delivery, self.now);
+        self.session.delivery_timed(delivery, self.now);
         let is_stale = self.session.counters().stale_reports > before;
         assert_ne!(is_awaited, is_stale, "a stale report was applied, or a valid one was ignored");
         self.check();
@@ -346,8 +404,19 @@ impl World {
     /// Answers the describe request, unless the catalog is down.
     pub(super) fn finish_describing(&mut self) {
         let (Some(stream), false) = (&self.stream, self.catalog.is_down) else { return };
+        if let Some(shipped) = &mut self.shipped
+            && shipped.lookup.is_some()
+        {
+            note!(self, "the name is looked up: {:?}", shipped.lookup);
+            let is_reading = self.session.is_reading();
+            self.model.undescribed = shipped.answer(&mut self.session, &self.server).filter(|_| is_reading);
+            return self.check();
+        }
         let Some(relation) = self.catalog.requested.take() else { return };
-        let description = stream.description(relation);
+        let mut description = stream.description(relation);
+        if self.shipped.is_some() {
+            description = Shipped::with_all_types(description);
+        }
         note!(self, "{relation} is described");
         self.coverage.descriptions += 1;
         let is_for_replay = self.session.dispatcher.dlq.awaits_description_of(relation);
@@ -424,7 +493,12 @@ impl World {
                 let is_source_gone =
                     self.model.has_jumped || self.stream.as_ref().is_none_or(|stream| stream.is_silent);
                 let is_late = waited >= self.settings.drain_timeout;
-                assert!(is_clean || is_late || is_source_gone, "a stop did not drain although it could have");
+                // A stop does not wait for a registry.
+                let lacks_schema = self.shipped.as_ref().is_some_and(|shipped| shipped.has_awaited_schema);
+                assert!(
+                    is_clean || is_late || is_source_gone || lacks_schema,
+                    "a stop did not drain although it could have"
+                );
                 self.coverage.stopped += 1;
                 true
             }
@@ -559,12 +633,8 @@ impl World {
         let retraces_from = (start.commit_time.is_some() && slot < start.checkpointed).then_some(slot);
         let start = Start { timeline, inventory, retraces_from, seed: self.random.next(), ..start.clone() };
         note!(self, "connected: {start:?}");
-        self.session = next_session(&self.settings, configured(self.is_config_fixed), start.clone(), self.now);
-        if self.dlq.defers {
-            self.session.set_retry_limits(crate::internal::RetryLimits::default());
-        }
-        self.session.set_isolates_keys(self.broker.isolates_keys);
-        self.session.set_deferral(self.dlq.deferral(&self.oracle));
+        let options = if self.dlq.defers { SessionOptions::default() } else { with_retries(&start) };
+        self.session = self.new_session(options, start.clone());
         self.dlq.session_began();
         self.model = SessionModel::new(&start, &self.session, self.now);
         // Either position is valid, because the session skips transactions before its start position.
@@ -604,6 +674,18 @@ pub(super) fn configured(is_config_fixed: bool) -> Outboxes {
     let both = OUTBOXES.get_or_init(|| {
         ["error", "ignore"].map(|missing| with_options(&[PLACEMENT, ("table.field.additional.missing", missing)]))
     });
+    Arc::clone(&both[usize::from(is_config_fixed)])
+}
+
+/// Like [`configured`], with a schema registry.
+pub(super) fn with_registry(is_config_fixed: bool) -> Outboxes {
+    static OUTBOXES: OnceLock<[Outboxes; 2]> = OnceLock::new();
+    let add_registry = |outbox: &Outbox| Outbox {
+        table: outbox.table.clone(),
+        router: outbox.router.clone().with_transform(Arc::new(Registry)),
+    };
+    let both =
+        OUTBOXES.get_or_init(|| [false, true].map(|is_fixed| configured(is_fixed).iter().map(add_registry).collect()));
     Arc::clone(&both[usize::from(is_config_fixed)])
 }
 

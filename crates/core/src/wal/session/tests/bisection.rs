@@ -2,6 +2,7 @@
 //! retried at full speed.
 
 use super::*;
+use crate::delivery::attempts::RetryLimits;
 
 /// The result of draining rows into a sink that fails a whole batch for one bad row.
 #[derive(Debug, Default)]
@@ -259,7 +260,7 @@ fn backoff_grows_for_failing_record_while_later_records_succeed() {
 fn each_bad_row_is_sent_alone_as_often_as_its_limit_allows() {
     let mut driver = Driver::keyless(9);
     let row = crate::internal::RetryLimit { attempts: Some(3), time: None };
-    driver.session.set_retry_limits(RetryLimits { row, ..RetryLimits::default() });
+    driver.session.dispatcher.retry_limits = RetryLimits { row, ..RetryLimits::default() };
     let outcome = driver.drain(|ticket| ticket % 4 == 2);
     let attempts = |ticket| outcome.batches.iter().filter(|batch| **batch == [ticket]).count();
     assert_eq!([attempts(2), attempts(6)], [3, 3]);
