@@ -486,24 +486,28 @@ fn perform(command: Command) -> Exit {
             let (config, options) = erase.into_options();
             inspecting(&config, |settings| commands::erase(settings, options))
         }
-        Command::Config(Config::New(new)) => finish(commands::config_new(new.into_options())),
-        Command::Config(Config::Sql(sql)) => {
-            without_database(Purpose::Migration, &sql.setup.config, async |settings| {
-                commands::config_sql(&settings, &sql.setup.extras(), sql.migration())
-            })
-        }
-        Command::Config(Config::Check { config, without_secrets }) => check_config(&config.path, without_secrets),
-        Command::Config(Config::Reference) => print(&config::reference::render()),
-        Command::Config(Config::Schema) => print(&config::schema::render()),
+        Command::Config(command) => perform_config(command),
         Command::Completions { shell } => write_out(&commands::completions(Cli::command(), shell)),
         Command::Man { folder: Some(folder), .. } => finish(async move { commands::man(Cli::command(), &folder) }),
         Command::Man { read, .. } => finish(async move { commands::read_manual(read.as_deref()) }),
-        Command::Config(Config::Cli) => print(&reference::render(Cli::command())),
-        Command::Config(Config::Codes) => print(&codes::render()),
-        Command::Config(Config::Metrics) => print(&telemetry::reference::render()),
-        Command::Config(Config::Inbox) => print(include_str!("../inbox/inbox.sql")),
-        Command::Config(Config::Debezium) => print(&debezium::page::render()),
         Command::Import(import::Import::Debezium(options)) => import::run(options),
+    }
+}
+
+fn perform_config(command: Config) -> Exit {
+    match command {
+        Config::New(new) => finish(commands::config_new(new.into_options())),
+        Config::Sql(sql) => without_database(Purpose::Migration, &sql.setup.config, async |settings| {
+            commands::config_sql(&settings, &sql.setup.extras(), sql.migration())
+        }),
+        Config::Check { config, without_secrets } => check_config(&config.path, without_secrets),
+        Config::Reference => print(&config::reference::render()),
+        Config::Schema => print(&config::schema::render()),
+        Config::Cli => print(&reference::render(Cli::command())),
+        Config::Codes => print(&codes::render()),
+        Config::Metrics => print(&telemetry::reference::render()),
+        Config::Inbox => print(include_str!("../inbox/inbox.sql")),
+        Config::Debezium => print(&debezium::page::render()),
     }
 }
 

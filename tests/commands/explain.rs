@@ -46,7 +46,7 @@ fn knows_the_rows_that_are_gone() {
         assert_eq!(staged.explained(&[state])[state], state);
     }
     call(&staged.rig, "explain --id published").assert_said(0, &["unproven: no row … a prune has removed"]);
-    call(&staged.rig, "explain --key dead").assert_said(0, &["dead  dead:", "no longer in public.events"]);
+    call(&staged.rig, "explain --key dead").assert_said(0, &["dead  failed:", "no longer in public.events"]);
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn gives_the_reason_of_a_pending_polled_row() {
         "INSERT INTO events (aggregateid, attempt_count, next_attempt_at) \
          VALUES ('a', 0, NULL), ('b', 0, now() + '1 day'), ('c', 1, now() + '1 day')",
     );
-    let reasons = ["1  pending: not published", "2  pending: scheduled", "3  pending: retrying"];
+    let reasons = ["1  pending: not published", "2  scheduled: for a later time", "3  retrying: after"];
     call(&rig, "explain --id 1 --id 2 --id 3").assert_said(0, &reasons);
 }
 

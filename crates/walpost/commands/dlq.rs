@@ -226,15 +226,14 @@ async fn show(
     if let Some(entry) = admin.unreadable().iter().find(|entry| entry.id == id) {
         return Err(CommandError::usage(describe_unreadable(entry)));
     }
-    let Some((listed, mut entry)) = admin.show(id).await? else {
+    let Some((mut listed, mut entry)) = admin.show(id).await? else {
         let message = format!(
             "[dlq_entry_not_found] dead letter {id} does not exist; to list the dead letters, run: {}",
             command("dlq list")
         );
         return Err(CommandError::usage(message));
     };
-    let is_unroutable = entry.record.is_none() && listed.state == "waiting" && listed.cause == "row";
-    let suggests_correction = is_unroutable && entry.row.reference.is_none();
+    let suggests_correction = show::may_need_correction(&listed, &entry);
     if listed.reason.as_deref().is_some_and(deferral::is_unlisted) && !added_outboxes::is_listed(settings, &entry.table)
     {
         let message = format!(
@@ -251,7 +250,6 @@ async fn show(
     }
     match form {
         DlqFormat::Text => {
-            let mut listed = listed;
             parked::Heads::default().explain(admin, &mut listed).await?;
             for line in show::lines(&listed, &entry) {
                 output::report(line);

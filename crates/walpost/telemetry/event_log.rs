@@ -122,7 +122,7 @@ pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32) {
 pub(crate) fn concluded(DeadLetterId(id): DeadLetterId, conclusion: &Conclusion, label: EventLabel) {
     match conclusion {
         Conclusion::Sent => {
-            about!(info, &(label, 1), code = "dlq_entry_sent", letter = id, "published an event from the DLQ")
+            about!(info, &(label, 1), code = "dlq_entry_sent", letter = id, "published an event from the DLQ");
         }
         Conclusion::Dropped => {
             about!(info, &(label, 0), code = "dlq_entry_dropped", letter = id, "dropped a dead letter");

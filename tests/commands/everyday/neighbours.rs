@@ -23,9 +23,9 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
     let grants = blocks(section(&page, "A role for on-call"), "sql");
     for (mode, grants) in MODES.into_iter().zip(grants) {
         let shop = prepare(mode);
-        // In poll mode, only the triggers of the long form notice a single deleted row.
+        // In poll mode, only the triggers notice a single deleted row.
         if mode == Mode::Poll {
-            shop.migrate(&shop.config()).unwrap();
+            shop.sql(Role::Owner, &read("migrations/0030_removed_rows.sql")).unwrap();
         }
         let administer = |sql: &str| shop.sql(Role::Administrator, sql);
         administer(&format!("CREATE ROLE oncall LOGIN PASSWORD '{}'", Role::Relay.password())).unwrap();

@@ -74,7 +74,7 @@ fn a_pipeline_without_secrets_validates_the_file_and_writes_the_migration() {
         let shell = shell(&shop);
         shell.run(&documented(&shop, "deploy", "config check"));
         let partitioned = if mode == Mode::Wal { "--partitioned" } else { "" };
-        shell.run(&format!("{} {partitioned}", documented(&shop, "migrations", "config sql")));
+        shell.run(&format!("{} {partitioned}", documented(&shop, "migrations", "V2__walpost.sql")));
         for _ in 0..2 {
             shell.run(&format!(
                 "psql {} --single-transaction -v ON_ERROR_STOP=1 -f V2__walpost.sql",

@@ -70,7 +70,7 @@ fn deferred_events_are_an_error_of_a_ready_relay_and_no_dead_letters() {
     wait_for_value(&relay, "walpost_findings", &[("code", "rows_deferred"), ("severity", "error")], 1.0);
     assert!(readiness(&relay).0);
     let status = shop.rig.status_of(&relay, &[]);
-    status.assert_said(10, &["[rows_deferred] … 2 events … [destination_route_closed]", "2 deferred"]);
+    status.assert_said(10, &["[rows_deferred] … 2 events … [destination_route_closed]", "2 events waiting (deferred)"]);
     for text in [status.output, first.log, relay.log()] {
         assert!(!text.contains("dead letter") && !text.contains("rejected"), "{text}");
     }

@@ -122,5 +122,5 @@ fn decodes_only_the_start_of_a_large_backlog() {
         "SELECT count(walpost.enqueue('order', 'k', 'E', to_jsonb(repeat('x', 1500)))) FROM generate_series(1, 9000)",
     );
     shop.rig.sql(&format!("ALTER DATABASE {} SET temp_file_limit = '1MB'", shop.rig.database.name()));
-    shop.call("wait --timeout 6s").assert_said(9, &["the oldest unsettled event was committed"]);
+    shop.call("wait --timeout 6s").assert_said(9, &["the oldest pending event was committed"]);
 }

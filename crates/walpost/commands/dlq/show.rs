@@ -38,6 +38,12 @@ pub(super) fn lines(listed: &Listed, entry: &DeadLetter) -> Vec<Hint> {
     lines
 }
 
+/// Returns whether the row could not be routed, and a replay would use the stored copy unless it is told otherwise.
+pub(super) fn may_need_correction(listed: &Listed, entry: &DeadLetter) -> bool {
+    let is_unroutable = entry.record.is_none() && listed.state == "waiting" && listed.cause == "row";
+    is_unroutable && entry.row.reference.is_none()
+}
+
 /// Returns whether this is a deferred row, or one behind it, whose content was removed when it was sent.
 pub(super) fn is_cleared(listed: &Listed, entry: &DeadLetter) -> bool {
     listed.state == State::Sent.word() && entry.row.insert.is_empty()

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::internal::lasting::log_finding;
+use walpost_core::internal::{Finding, Severity};
 use walpost_core::poll::Grant;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
@@ -69,7 +70,8 @@ impl Membership {
             .max_by_key(|finding| finding.severity)
         {
             refuse_errors(std::slice::from_ref(&finding))?;
-            log_finding!(&finding);
+            // The relay's checks warn if the difference outlasts a rolling update.
+            log_finding!(&Finding { severity: Severity::Note, ..finding });
         }
         Ok(membership)
     }

@@ -8,11 +8,16 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::position::Checkpoint;
 use walpost_core::time::Timestamp;
+use walpost_core::wal::session::{Cause, End};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::publisher;
 
+use super::Supervisor;
+use super::progress::Unfinished;
+use crate::operations;
 use crate::runtime::signals::within_deadline;
 use crate::telemetry::events;
 use crate::telemetry::log::instance;
@@ -26,23 +31,34 @@ const CLEAR_TIMEOUT: Duration = Duration::from_secs(3);
 /// The marker of one session.
 pub(super) struct Marker {
     source: String,
-    /// Sets it, and reports that of an earlier instance.
-    task: JoinHandle<()>,
+    /// Sets it, and reports that of an earlier instance. There is none with exactly once, where a crash repeats no event.
+    task: Option<JoinHandle<()>>,
+}
+
+impl Supervisor {
+    /// Sets the marker in the background, for a session that resumes from this checkpoint.
+    pub(super) fn set_marker(&self, sql: &Arc<sql::Session>, checkpoint: &Checkpoint) -> Marker {
+        let source = operations::publisher::source(&self.settings);
+        if self.sink.is_transactional() {
+            return Marker { source, task: None };
+        }
+        let sql = Arc::clone(sql);
+        let name = source.clone();
+        let since = checkpoint.commit_time;
+        let task = spawn_local(async move { log_failure(set_and_report(&sql, &name, since).await) });
+        Marker { source, task: Some(task) }
+    }
 }
 
 impl Marker {
-    /// Sets the marker in the background. `since` is the commit time at the checkpoint.
-    pub(super) fn set(sql: &Arc<sql::Session>, source: String, since: Option<Timestamp>) -> Self {
-        let sql = Arc::clone(sql);
-        let name = source.clone();
-        let task = spawn_local(async move { log_failure(set_and_report(&sql, &name, since).await) });
-        Self { source, task }
-    }
-
-    /// Clears the marker after a session that has left nothing to send again.
-    pub(super) async fn clear(mut self, sql: &sql::Session) {
+    /// Clears the marker if the session has left nothing to send again.
+    pub(super) async fn finish(mut self, sql: &sql::Session, end: &End) {
+        let Some(task) = &mut self.task else { return };
+        if end.cause != Cause::Stopped || !Unfinished::of(end).is_empty() {
+            return;
+        }
         let clear = async {
-            let _ = (&mut self.task).await;
+            let _ = task.await;
             log_failure(publisher::mark_stopped(sql, &self.source, instance()).await);
         };
         let _ = timeout(within_deadline(CLEAR_TIMEOUT), clear).await;
@@ -52,7 +68,9 @@ impl Marker {
 /// The task must not keep the session open, which would delay a shutdown of the server.
 impl Drop for Marker {
     fn drop(&mut self) {
-        self.task.abort();
+        if let Some(task) = &self.task {
+            task.abort();
+        }
     }
 }
 

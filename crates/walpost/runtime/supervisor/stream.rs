@@ -18,14 +18,12 @@ use super::connect::Connection;
 use super::continuity::Checker;
 use super::decide::AttemptEnd;
 use super::horizon::HorizonKeeper;
-use super::marker::Marker;
 use super::progress::{LastSession, Unfinished};
 use super::protocol::{Reassembled, Switch};
 use super::unlisted::{Unlisted, Watched};
 use super::{Supervisor, attachments, busy, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
-use crate::operations::publisher;
 use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, Workers, drive_within};
 use crate::runtime::signals::within_deadline;
 use crate::telemetry::events;
@@ -41,26 +39,12 @@ impl Supervisor {
     /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
-        let Connection {
-            sql,
-            stream,
-            reassembler,
-            store,
-            dlq_store,
-            checkpoint,
-            beginning,
-            server,
-            attachments,
-            unlisted,
-            awaited,
-            ..
-        } = connection;
+        let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, attachments, .. } = connection;
         let (start, epoch) = (beginning.position, checkpoint.epoch);
-        // With exactly once, a crash repeats no event.
-        let marker = (!self.sink.is_transactional())
-            .then(|| Marker::set(&sql, publisher::source(&self.settings), checkpoint.commit_time));
+        let marker = self.set_marker(&sql, &checkpoint);
         let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
-        let unlisted = Unlisted::new(&sql, self.configured.clone(), unlisted, awaited, &beginning);
+        let unlisted =
+            Unlisted::new(&sql, self.configured.clone(), connection.unlisted, connection.awaited, &beginning);
         let mut session = self.new_session(beginning, &workers, &unlisted);
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
@@ -71,14 +55,9 @@ impl Supervisor {
         let mut horizon = HorizonKeeper::new(checker, &server, connection.sample);
         let attached_before = self.attached.len();
         let switch = Switch::default();
-        let stream = unlisted.watch(Reassembled::new(stream, reassembler, &sql, &switch));
+        let stream = unlisted.watch(Reassembled::new(stream, connection.reassembler, &sql, &switch));
         let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &mut horizon, checker).await;
-        let is_clean = driven.end.cause == Cause::Stopped && Unfinished::of(&driven.end).is_empty();
-        if let Some(marker) = marker
-            && is_clean
-        {
-            marker.clear(&sql).await;
-        }
+        marker.finish(&sql, &driven.end).await;
         let has_passed_attachment = self.attached.len() > attached_before;
         if !has_passed_attachment {
             attachments::check_at_end(&sql, &settings, &attachments).await;

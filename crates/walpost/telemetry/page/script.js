@@ -60,7 +60,10 @@ function linePart(part) {
 
 /** Formats the lines that `walpost status` prints too. @param {Line[]} lines */
 const labelled = (lines) =>
-  lines.flatMap(({ label, text }) => [element("dt", "", label), element("dd", label, ...text.map(linePart))]);
+  lines.flatMap(({ label, text }) => [
+    element("dt", "", label),
+    element("dd", label === "hint" ? "hint" : "", ...text.map(linePart)),
+  ]);
 
 /**
  * Replaces an element's children. Unchanged nodes stay, so that a refresh does not clear the reader's selection.

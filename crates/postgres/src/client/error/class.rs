@@ -138,9 +138,11 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         // A command that decodes a copy of the slot gets the same error from a query.
         "42704" if phase == Phase::Streaming || error.message.starts_with("publication ") => needs_operator!(
             "the publication is missing at the stream's position, so the slot cannot be read any further: recreate the \
-             publication if it does not exist ({} prints the SQL), then, with a TIME before it was dropped, run: {}",
+             publication if it does not exist ({} prints the SQL), then, with a TIME before it was dropped, run: {}; \
+             to reset a development database instead, run: {}",
             command("status"),
-            command("repair --fill --since TIME")
+            command("repair --fill --since TIME"),
+            command("remove --accept-loss --yes")
         ),
         "42704" => needs_operator!("the slot or publication is missing: run {}", command("init")),
         "42710" => needs_operator!("the object already exists: run {} again, which reuses it", command("init")),

@@ -360,10 +360,7 @@ impl World {
 
     fn perform(&mut self) {
         for _ in 0..10_000 {
-            if let Some(shipped) = &mut self.shipped {
-                shipped.take_requests(&mut self.session, self.requested.is_some());
-                shipped.query(&mut self.session, None);
-            }
+            self.before_poll();
             match self.session.poll(self.now) {
                 None => {
                     assert!(
@@ -431,6 +428,13 @@ impl World {
             }
         }
         panic!("the session never stops returning actions");
+    }
+
+    /// Does what walpost's own driver does between two polls.
+    fn before_poll(&mut self) {
+        let Some(shipped) = &mut self.shipped else { return };
+        shipped.take_requests(&mut self.session, self.requested.is_some());
+        shipped.query(&mut self.session, None);
     }
 
     fn refuse_dlq_write(&mut self, refusal: Refusal) {

@@ -204,12 +204,7 @@ impl World {
                     note!(self, "conclude {id:?}: {conclusion:?}");
                     self.submit(StoreCommand::Conclude(id, conclusion));
                 }
-                Some(Action::TakeInventory) => {
-                    note!(self, "take the inventory");
-                    self.coverage.inventories += 1;
-                    let keys = if self.shipped.is_some() { self.session.take_emptied_keys() } else { None };
-                    self.submit(StoreCommand::Inventory(keys));
-                }
+                Some(Action::TakeInventory) => self.take_inventory(),
                 Some(Action::ResetSink) => {
                     note!(self, "reset the sink");
                     self.coverage.resets += 1;
@@ -231,6 +226,13 @@ impl World {
             }
         }
         panic!("the session never stops returning actions");
+    }
+
+    fn take_inventory(&mut self) {
+        note!(self, "take the inventory");
+        self.coverage.inventories += 1;
+        let keys = if self.shipped.is_some() { self.session.take_emptied_keys() } else { None };
+        self.submit(StoreCommand::Inventory(keys));
     }
 
     /// Does what walpost's own driver does between two polls.
