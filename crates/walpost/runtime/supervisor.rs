@@ -2,12 +2,13 @@
 //!
 //! Each attempt [connects](connect), which acquires the slot and the checkpoint, and then [streams](stream) until the
 //! session ends, unless a [backfill] or a [fill] is due. [`decide`](mod@decide) then chooses between another attempt
-//! and an exit. The sink and the last session's [progress] carry over between attempts.
+//! and an exit. The sink and the [`Carryover`] of the last session outlive an attempt.
 
 mod attachments;
 mod backfill;
 mod busy;
 mod bypasses;
+mod carryover;
 mod connect;
 mod continuity;
 mod decide;
@@ -24,23 +25,22 @@ mod stream;
 mod synchronous;
 pub(crate) mod takeover;
 mod unlisted;
+mod waits;
+mod watches;
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use carryover::Carryover;
 use decide::{AttemptEnd, Decision, decide};
-use progress::LastSession;
+use standby::Standby;
 use tokio::time::{Instant, sleep};
+use waits::{STAND_BY_INTERVAL, Waits};
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::internal::recovery::may_fill;
-use walpost_core::port::Ticket;
-use walpost_core::position::Identity;
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::util::backoff::Backoff;
 use walpost_core::wal::session;
-use walpost_core::wal::session::Bisection;
-use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::admin::synchronous::Conflict;
+use watches::Watches;
 
 use crate::backends::dlq;
 use crate::backends::dlq::AnyDlq;
@@ -52,9 +52,6 @@ use crate::runtime::driver::Clock;
 use crate::runtime::signals::Stop;
 use crate::telemetry::recorder::Recorder;
 use crate::telemetry::{events, lock_wait};
-
-/// The longest delay between checks of a slot that another process holds.
-const STAND_BY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest delay after a standby's failed connection or during a failover, because it adds to the outage.
 const STANDBY_RETRY_CEILING: Duration = Duration::from_secs(3);
@@ -70,49 +67,49 @@ pub struct Supervisor {
     sink: SelectedSink,
     stop: Stop,
     clock: Clock,
-    /// The delays between failed attempts.
-    backoff: Backoff,
-    /// The delays between checks of a slot that another process holds.
-    standby_backoff: Backoff,
-    slot_watch: standby::SlotWatch,
     seed: u64,
     recorder: Recorder,
-    last_session: Option<LastSession>,
-    /// The state of the search for records that abort a Kafka transaction.
-    bisection: Bisection,
-    /// The rows that the last session settled after its first pending row. Valid only together with `last_session`.
-    settled_ahead: Arc<[Identity]>,
     dlq_cache: dlq::AnyDlqCache,
-    /// Keeps `dlq_cache` up to date while another instance writes the DLQ.
-    standby_dlq: Option<AnyDlq>,
-    next_ticket: Ticket,
-    has_taken_slot: bool,
-    has_streamed: bool,
+    /// The number of open dead letters at the end of the last session.
+    open_dead_letters: u64,
+    milestones: Milestones,
+    carryover: Carryover,
+    waits: Waits,
+    watches: Watches,
+    standby: Standby,
+    walsender: WalsenderState,
+    /// Whether a session that has reached its last position waits for a stop request.
+    pub(crate) awaits_stop: bool,
+}
+
+/// The things that happen once in the life of a process.
+#[derive(Debug, Default)]
+struct Milestones {
     /// Whether the setup for `source.create` has completed.
     is_prepared: bool,
-    /// The last logged reason for waiting.
-    wait_reason: Option<String>,
-    /// How the outboxes were published when this connection began.
-    coverage: Option<Coverage>,
-    last_check: Arc<tokio::sync::Mutex<continuity::LastCheck>>,
-    bypasses: bypasses::BypassWatch,
-    /// The attachments of partitions for which the relay has reconnected.
-    attached: Vec<attachments::Attached>,
-    maintenance: maintenance::Maintenance,
-    /// The PID of the walsender that last served this relay.
-    walsender_pid: Option<u32>,
+    has_taken_slot: bool,
+    has_streamed: bool,
+    /// Whether a difference from the active instance was logged.
+    has_logged_difference: bool,
+}
+
+/// What the relay has learned from the walsenders that have served it.
+#[derive(Debug)]
+struct WalsenderState {
+    /// The PID of the last one.
+    pid: Option<u32>,
     /// Why and when the relay last closed its stream because it was a synchronous standby.
     last_conflict: Option<(Conflict, Instant)>,
     /// How long a busy walsender may stay silent.
     busy_limit: Duration,
     /// Set while the relay uses protocol 1 for a transaction, to a position within that transaction.
     fallback_position: Option<Lsn>,
-    /// The number of open dead letters at the end of the last session.
-    open_dead_letters: u64,
-    /// Whether a difference from the active instance was logged.
-    has_logged_difference: bool,
-    /// Whether a session that has reached its last position waits for a stop request.
-    pub(crate) awaits_stop: bool,
+}
+
+impl Default for WalsenderState {
+    fn default() -> Self {
+        Self { pid: None, last_conflict: None, busy_limit: busy::INITIAL_LIMIT, fallback_position: None }
+    }
 }
 
 /// `is_race` means that the previous instance wrote its last checkpoint while this one took over, which is normal.
@@ -152,40 +149,23 @@ impl Supervisor {
         recorder: Recorder,
     ) -> Self {
         let session_settings = session::Settings { stop_at: until, ..settings.session() };
-        let (initial, ceiling) = (session_settings.retry_initial, session_settings.retry_ceiling);
         Self {
             dlq_cache: dlq::AnyDlqCache::new(&settings),
-            standby_dlq: None,
+            waits: Waits::new(&session_settings, seed),
             configured: settings.clone(),
             settings,
             session_settings,
             sink,
             stop,
             clock,
-            backoff: Backoff::new(initial, ceiling, seed),
-            standby_backoff: Backoff::new(initial.min(STAND_BY_INTERVAL), STAND_BY_INTERVAL, seed),
-            slot_watch: standby::SlotWatch::default(),
             seed,
             recorder,
-            last_session: None,
-            bisection: Bisection::default(),
-            settled_ahead: Arc::default(),
-            next_ticket: Ticket(0),
-            has_taken_slot: false,
-            has_streamed: false,
-            is_prepared: false,
-            wait_reason: None,
-            coverage: None,
-            last_check: Arc::default(),
-            bypasses: bypasses::BypassWatch::default(),
-            attached: Vec::new(),
-            maintenance: maintenance::Maintenance::default(),
-            walsender_pid: None,
-            last_conflict: None,
-            busy_limit: busy::INITIAL_LIMIT,
-            fallback_position: None,
             open_dead_letters: 0,
-            has_logged_difference: false,
+            milestones: Milestones::default(),
+            carryover: Carryover::new(),
+            watches: Watches::default(),
+            standby: Standby::default(),
+            walsender: WalsenderState::default(),
             awaits_stop: false,
         }
     }
@@ -205,15 +185,19 @@ impl Supervisor {
             self.sink.close_extra_clients();
             let cause = ending.metric_label();
             let is_fenced = matches!(ending, AttemptEnd::Fenced(_));
-            let is_race = matches!(ending, AttemptEnd::CheckpointMoved) && self.backoff.tries() == 0;
+            let is_race = matches!(ending, AttemptEnd::CheckpointMoved) && self.waits.retries() == 0;
             let is_failover = matches!(ending, AttemptEnd::NoPrimary(_));
             if ending.is_broker_failure() {
                 self.recorder.set_breaker(Breaker::Open);
             }
             if !ending.is_rejection() {
-                self.bisection.note_outage();
+                self.carryover.note_outage();
             }
-            match self.retry_login(&ending).unwrap_or_else(|| decide(ending, self.relay())) {
+            let decision = match self.retry_login(&ending) {
+                Some(retry) => retry,
+                None => decide(ending, self.relay()),
+            };
+            match decision {
                 Decision::End(outcome) => {
                     events::open_dead_letters(self.open_dead_letters);
                     self.recorder.stopping();
@@ -223,8 +207,8 @@ impl Supervisor {
                 Decision::Retry(reason) => {
                     self.recorder.reconnecting(cause, &reason);
                     let ceiling = if self.is_standby() || is_failover { STANDBY_RETRY_CEILING } else { Duration::MAX };
-                    let wait = self.backoff.next_wait().min(ceiling);
-                    log_retry(&reason, self.backoff.tries(), wait, is_race);
+                    let wait = self.waits.next_retry().min(ceiling);
+                    log_retry(&reason, self.waits.retries(), wait, is_race);
                     self.wait(wait).await;
                 }
                 Decision::StandBy(reason) => {
@@ -233,21 +217,21 @@ impl Supervisor {
                     }
                     self.open_dead_letters = 0;
                     self.recorder.standing_by(&reason);
-                    if self.is_new_reason(&reason) {
+                    if self.waits.is_new_reason(&reason) {
                         self.log_standing_by(&reason, is_fenced).await;
                     }
                     self.wait_for_slot().await;
                 }
                 Decision::Pause(reason) => {
                     self.recorder.reconnecting(cause, &reason);
-                    if self.is_new_reason(&reason) {
+                    if self.waits.is_new_reason(&reason) {
                         synchronous::log_pause(&reason);
                     }
                     self.wait(STAND_BY_INTERVAL).await;
                 }
                 Decision::Linger(reason) => {
                     self.recorder.reconnecting(cause, &reason);
-                    if self.is_new_reason(&reason) {
+                    if self.waits.is_new_reason(&reason) {
                         tracing::warn!(
                             code = "slot_held_by_own_connection",
                             reason,
@@ -268,29 +252,9 @@ impl Supervisor {
         }
     }
 
-    /// Records the reason for a wait, and returns whether it has changed, so that each reason is logged once.
-    fn is_new_reason(&mut self, reason: &str) -> bool {
-        self.wait_reason.replace(reason.to_owned()).is_none_or(|previous| previous != reason)
-    }
-
     /// Opens the DLQ store. All stores that this returns share one index of the DLQ topic.
     pub(crate) fn open_dlq(&self) -> AnyDlq {
         AnyDlq::of_relay(&self.settings, &self.sink, &self.dlq_cache)
-    }
-
-    /// Keeps up with the dead letters while standing by, so that a takeover does not take longer the more there are.
-    async fn catch_up_dlq(&mut self) {
-        if !self.session_settings.poison.needs_store() {
-            return;
-        }
-        let open = || AnyDlq::of_relay(&self.settings, &self.sink, &self.dlq_cache);
-        let dlq_store = self.standby_dlq.get_or_insert_with(open);
-        tokio::select! {
-            read = dlq_store.catch_up() => if let Err(error) = read {
-                tracing::debug!(reason = error.message(), "cannot read the DLQ on standby; will read it at takeover");
-            },
-            () = self.stop.asked() => {}
-        }
     }
 
     /// Sleeps for `wait` or until a stop is requested. The next attempt handles the stop.
@@ -303,7 +267,8 @@ impl Supervisor {
 
     async fn attempt(&mut self, on_first_stream: &impl Fn()) -> AttemptEnd {
         let mut stop = self.stop.clone();
-        let (source, status) = (self.settings.connection().clone(), self.recorder.status().clone());
+        let source = self.settings.connection().clone();
+        let status = self.recorder.status().clone();
         let report = |wait: &_| lock_wait::record(&status, wait);
         let connected = tokio::select! {
             connected = lock_wait::reporting(&source, report, self.connect()) => connected,

@@ -79,14 +79,14 @@ struct Opened {
 impl Supervisor {
     /// Runs a backfill until it ends, and returns why it ended.
     pub(super) async fn backfill(&mut self, mut connection: Connection, pending: Pending) -> AttemptEnd {
-        self.wait_reason = None;
+        self.waits.clear_reason();
         self.recorder.backfilling(&format!("reading {}", pending.backfill.table));
         let (sql, mut stop) = (Arc::clone(&connection.sql), self.stop.clone());
         let opened = tokio::select! {
             opened = self.open_backfill(&mut connection, &pending) => Ok(opened),
             never = report::opening(self.recorder.status()) => match never {},
             () = stop.asked() => return AttemptEnd::StoppedBefore(Unfinished::default()),
-            interruption = interrupted(&sql, &self.settings, self.walsender_pid) => Err(interruption),
+            interruption = interrupted(&sql, &self.settings, self.walsender.pid) => Err(interruption),
         };
         match opened {
             Ok(Ok(opened)) => self.publish_backfill(connection, &pending, opened).await,
@@ -175,7 +175,7 @@ impl Supervisor {
             start,
             self.clock.now(),
         );
-        let (mut interruption, walsender) = (None, self.walsender_pid);
+        let (mut interruption, walsender) = (None, self.walsender.pid);
         let server_gone = async {
             interruption = Some(tokio::select! {
                 interruption = interrupted(&sql, settings, walsender) => interruption,
@@ -191,14 +191,13 @@ impl Supervisor {
             never = report.run(&mut self.recorder) => match never {},
         };
         self.recorder.backfill_ended(&session, &status.read().totals);
-        if session.checkpointed_position() > position || driven.end.lessons.has_advanced_since(&self.bisection) {
-            self.backoff.reset();
+        if session.checkpointed_position() > position || self.carryover.has_bisection_advanced(&driven.end) {
+            self.waits.reset_retries();
         }
-        self.bisection.clone_from(&driven.end.lessons);
-        self.next_ticket = driven.end.next_ticket;
+        self.carryover.keep_backfill(&driven.end);
         let is_fenced = self.sink.is_fenced();
         let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
-        match (main_cause(driven, is_fenced, lost_sink, None), interruption) {
+        match (main_cause(driven, is_fenced, lost_sink), interruption) {
             (AttemptEnd::Session { cause: Cause::Stopped, unfinished, .. }, _)
                 if is_complete && unfinished.is_empty() =>
             {

@@ -59,7 +59,7 @@ impl Supervisor {
                     let warning = Diagnostic::parse(codes::FILL_AUTOMATIC, &warning.to_string());
                     lasting::show(Finding::of(Severity::Warning, "source.on_slot_lost", warning), Lifetime::HOUR);
                 }
-                self.backoff.reset();
+                self.waits.reset_retries();
                 AttemptEnd::Filled
             }
             Err(error) => AttemptEnd::FillFailed(error),
@@ -85,7 +85,7 @@ impl Supervisor {
         if state.start().is_some() || server.in_recovery {
             // Usually another instance has just filled. But a promotion may also have abandoned only the WAL that this
             // process remembers, and the stored checkpoint is then valid.
-            if matches!(refused, StartState::Promoted { .. }) && self.last_session.take().is_some() {
+            if matches!(refused, StartState::Promoted { .. }) && self.carryover.last_session.take().is_some() {
                 events::warning_text(&refused.message());
             }
             return Err(AttemptEnd::CheckpointMoved);
@@ -109,7 +109,7 @@ impl Supervisor {
             return Err(AttemptEnd::Unfillable(state.clone(), reasons));
         }
         self.announce_fill(refused, &analysis);
-        self.last_session = None;
+        self.carryover.last_session = None;
         Ok((Plan { settings, diagnosis, analysis, request }, lock))
     }
 

@@ -17,7 +17,7 @@ impl Supervisor {
     pub(super) fn retry_login(&self, ending: &AttemptEnd) -> Option<Decision> {
         let is_command =
             matches!(ending, AttemptEnd::Postgres(Error::PasswordCommand { .. } | Error::LoginToken { .. }));
-        if !is_command && !self.has_streamed && self.wait_reason.is_none() {
+        if !is_command && !self.milestones.has_streamed && !self.waits.has_reason() {
             return None;
         }
         let (class, reason) = match ending {

@@ -153,7 +153,7 @@ impl Supervisor {
     /// Saves the last session's progress before the process exits without a connection, if the store is unchanged and
     /// responds in time. Returns the work that remains unfinished.
     pub(super) async fn save_progress(&self) -> Unfinished {
-        let Some(last_session) = self.last_session else { return Unfinished::default() };
+        let Some(last_session) = self.carryover.last_session else { return Unfinished::default() };
         // A transactional sink commits its own checkpoints, so there is no further progress to save.
         if last_session.unfinished.unsaved == 0 || self.sink.is_transactional() {
             return last_session.unfinished;

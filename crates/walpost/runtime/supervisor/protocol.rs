@@ -17,6 +17,7 @@ use walpost_core::port::Window;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::internal::Reassembler;
 use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::streaming;
@@ -71,11 +72,11 @@ impl Switch {
 
 impl Supervisor {
     /// Returns a reassembler if the next connection should use protocol 2.
-    pub(super) fn reassembler(&self, server_version: i32) -> Option<Reassembler> {
-        if !self.settings.source().is_streaming() || self.fallback_position.is_some() {
+    pub(super) fn reassembler(&self, coverage: &Coverage, server_version: i32) -> Option<Reassembler> {
+        if !self.settings.source().is_streaming() || self.walsender.fallback_position.is_some() {
             return None;
         }
-        let oids = self.coverage.iter().flat_map(|coverage| coverage.relations().into_keys()).collect();
+        let oids = coverage.relations().into_keys().collect();
         let budget = self.session_settings.max_bytes / 2;
         Some(Reassembler::new(self.settings.all_outboxes().clone(), oids, budget, server_version))
     }
@@ -92,11 +93,11 @@ impl Supervisor {
                     remedy = LARGE_TRANSACTION_REMEDY,
                     "reconnecting with protocol 1 for a large transaction; events may wait while the server decodes it"
                 );
-                self.fallback_position = Some(*position);
+                self.walsender.fallback_position = Some(*position);
             }
             Some(Change::Resume) => {
                 tracing::info!(code = "streaming_resumed", "reconnecting to stream large transactions again");
-                self.fallback_position = None;
+                self.walsender.fallback_position = None;
             }
         }
         let message =
@@ -105,7 +106,7 @@ impl Supervisor {
             Finding::warning(codes::STREAMING_SUSPENDED, "source.streaming", message, LARGE_TRANSACTION_REMEDY);
         self.recorder.status().show_findings(
             "protocol",
-            Vec::from_iter(self.fallback_position.map(|_| finding)),
+            Vec::from_iter(self.walsender.fallback_position.map(|_| finding)),
             false,
         );
         true
@@ -115,7 +116,7 @@ impl Supervisor {
     pub(super) async fn await_release(&self, sql: &sql::Session) {
         let released = async {
             while let Ok(Some(slot)) = inspect::slot_state(sql, self.settings.slot()).await
-                && slot.active_pid == self.walsender_pid
+                && slot.active_pid == self.walsender.pid
             {
                 sleep(RELEASE_INTERVAL).await;
             }

@@ -1,11 +1,9 @@
 //! Runs one session on an established connection, and cleans up after it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure, chain};
-use walpost_core::internal::Finding;
 use walpost_core::port::{Sink, TransactionalSink as _};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
@@ -21,7 +19,8 @@ use super::horizon::HorizonKeeper;
 use super::progress::{LastSession, Unfinished};
 use super::protocol::{Reassembled, Switch};
 use super::unlisted::{Unlisted, Watched};
-use super::{Supervisor, attachments, busy, publications, synchronous};
+use super::watches::{StopReason, Subjects};
+use super::{Supervisor, attachments, busy, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
 use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, Workers, drive_within};
@@ -35,12 +34,31 @@ fn is_refusal(error: &PostgresError) -> bool {
     matches!(error.class(), Class::NeedsOperator(_) | Class::Undecodable)
 }
 
+/// A session that has ended.
+struct Stopped {
+    driven: Driven<PostgresError>,
+    /// Set if the relay asked it to stop.
+    reason: Option<StopReason>,
+    /// Set if the relay closed the stream at once, because it had become a synchronous standby. That can also happen
+    /// while the session is stopping.
+    conflict: Option<Conflict>,
+}
+
+/// What the relay itself did to end a session.
+struct OwnActions {
+    reason: Option<StopReason>,
+    conflict: Option<Conflict>,
+    /// Whether the next stream needs the other protocol, or other unlisted tables.
+    has_stream_changed: bool,
+}
+
 impl Supervisor {
     /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
         let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, attachments, .. } = connection;
-        let (start, epoch) = (beginning.position, checkpoint.epoch);
+        let start = beginning.position;
+        let epoch = checkpoint.epoch;
         let marker = self.set_marker(&sql, &checkpoint);
         let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
         let unlisted =
@@ -49,54 +67,68 @@ impl Supervisor {
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
         let status = self.recorder.status().clone();
-        let last_check = Arc::clone(&self.last_check);
+        let last_check = self.watches.last_check();
         let checker =
             Checker { sql: &sql, settings: &settings, attachments: &attachments, status: &status, last: &last_check };
         let mut horizon = HorizonKeeper::new(checker, &server, connection.sample);
-        let attached_before = self.attached.len();
         let switch = Switch::default();
         let stream = unlisted.watch(Reassembled::new(stream, connection.reassembler, &sql, &switch));
-        let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &mut horizon, checker).await;
-        marker.finish(&sql, &driven.end).await;
-        let has_passed_attachment = self.attached.len() > attached_before;
-        if !has_passed_attachment {
+        let stopped = self.drive(&mut session, stream, workers, &mut horizon, checker).await;
+        let end = &stopped.driven.end;
+        marker.finish(&sql, end).await;
+        if !matches!(stopped.reason, Some(StopReason::PartitionAttached)) {
             attachments::check_at_end(&sql, &settings, &attachments).await;
         }
-        if driven.end.cause == Cause::Stopped && gap.is_none() {
+        // After an outbox has left the publication, the stream proves nothing about its rows.
+        if end.cause == Cause::Stopped && !matches!(stopped.reason, Some(StopReason::Unpublished(_))) {
             horizon.finish(&session).await;
         }
         let is_fenced = self.sink.is_fenced();
-        self.finish_session(&session, start, &driven.end);
-        self.report_unfinished_divergence_check(&session, start, &driven);
-        self.last_session = Some(LastSession::of(&driven.end, &server, epoch));
-        let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
-        let has_changed = self.switch_protocol(&switch) || unlisted.has_changed();
+        self.finish_session(&session, start, end, LastSession::of(end, &server, epoch));
+        self.report_unfinished_divergence_check(&session, start, &stopped.driven);
+        let lost_sink = if end.needs_reset { self.reset_sink().await } else { None };
+        // The stream also closes itself for these changes, so the stop reason does not show all of them.
+        let has_stream_changed = self.switch_protocol(&switch) || unlisted.has_changed();
         let is_reopening = self.reopens_at_once(&session, start);
-        if has_changed || is_reopening {
+        if has_stream_changed || is_reopening {
             self.await_release(&sql).await;
         }
-        let has_switched = has_changed && conflict.is_none() && !self.stop.is_asked();
-        match main_cause(driven, is_fenced, lost_sink, gap) {
+        match main_cause(stopped.driven, is_fenced, lost_sink) {
             AttemptEnd::Session { cause: Cause::Aborted(..), .. } if is_reopening => AttemptEnd::CommitRepeated,
-            AttemptEnd::Session { cause: Cause::Stopped | Cause::SourceLost, .. } if has_switched => {
+            ending => {
+                let own = OwnActions { reason: stopped.reason, conflict: stopped.conflict, has_stream_changed };
+                self.attribute(ending, own, &session).await
+            }
+        }
+    }
+
+    /// Replaces the session's view of its end, which is only "stopped" or "the source was lost", with the real cause.
+    async fn attribute(&mut self, ending: AttemptEnd, own: OwnActions, session: &Session) -> AttemptEnd {
+        let goes_on = !self.stop.is_asked();
+        let needs_new_stream = own.has_stream_changed && own.conflict.is_none() && goes_on;
+        match (ending, own.reason) {
+            (AttemptEnd::Session { cause: Cause::Stopped, .. }, Some(StopReason::Unpublished(finding))) => {
+                AttemptEnd::Unpublished(finding)
+            }
+            (AttemptEnd::Session { cause: Cause::Stopped | Cause::SourceLost, .. }, _) if needs_new_stream => {
                 AttemptEnd::StreamChanged
             }
-            AttemptEnd::Session { cause: Cause::Stopped, .. } if has_passed_attachment && !self.stop.is_asked() => {
+            (AttemptEnd::Session { cause: Cause::Stopped, .. }, Some(StopReason::PartitionAttached)) if goes_on => {
                 AttemptEnd::PartitionAttached
             }
-            AttemptEnd::Session { cause: Cause::SourceLost, source_error: Some(error), .. }
+            (AttemptEnd::Session { cause: Cause::SourceLost, source_error: Some(error), .. }, _)
                 if error.class() == Class::Undecodable =>
             {
                 // The process is about to exit, so no later session can use the in-memory progress.
                 self.save_progress().await;
                 AttemptEnd::Undecodable { error, received: session.received(), commit: session.open_commit() }
             }
-            AttemptEnd::Session { cause: Cause::SourceLost, .. } if let Some(conflict) = conflict => {
+            (AttemptEnd::Session { cause: Cause::SourceLost, .. }, _) if let Some(conflict) = own.conflict => {
                 // `drive` has logged it.
-                self.wait_reason = Some(conflict.to_string());
+                self.waits.set_reason(&conflict.to_string());
                 self.pause_for(conflict)
             }
-            ending => ending,
+            (ending, _) => ending,
         }
     }
 
@@ -134,10 +166,11 @@ impl Supervisor {
             checkpoint = store.place(),
             "streaming"
         );
-        self.wait_reason = None;
-        self.last_conflict = None;
-        self.standby_backoff.reset();
-        if !std::mem::replace(&mut self.has_streamed, true) {
+        self.waits.clear_reason();
+        self.waits.reset_slot_checks();
+        self.walsender.last_conflict = None;
+        if !self.milestones.has_streamed {
+            self.milestones.has_streamed = true;
             on_first_stream();
         }
     }
@@ -161,8 +194,7 @@ impl Supervisor {
         Workers { checkpointer, describer, letters: dlq_writer }
     }
 
-    /// Drives the session to its end. Also returns the finding if an unpublished outbox stopped it, and the conflict if
-    /// the stream was closed because the relay became a synchronous standby.
+    /// Drives the session to its end.
     async fn drive(
         &mut self,
         session: &mut Session,
@@ -170,9 +202,8 @@ impl Supervisor {
         workers: Workers,
         horizon: &mut HorizonKeeper<'_>,
         checker: Checker<'_>,
-    ) -> (Driven<PostgresError>, Option<Finding>, Option<Conflict>) {
-        let Checker { sql, attachments, .. } = checker;
-        let mut stop = self.stop.clone();
+    ) -> Stopped {
+        let Checker { sql, status, .. } = checker;
         let mut watcher = sql.watcher();
         let session_ended = async {
             let reason = chain(&*watcher.ended().await);
@@ -182,58 +213,46 @@ impl Supervisor {
                 "the SQL session ended; closing the stream so that it cannot delay a server shutdown"
             );
         };
-        let (source, walsender, busy_limit) = (self.settings.source(), self.walsender_pid, &mut self.busy_limit);
+        let source = self.settings.source();
+        let walsender = self.walsender.pid;
+        let busy_limit = &mut self.walsender.busy_limit;
         let monitor = busy::Monitor::default();
         let mut conflict = None;
-        let status = self.recorder.status().clone();
         // The driver closes the stream as soon as this completes.
         let server_gone = async {
             tokio::select! {
                 () = session_ended => {}
                 found = synchronous::watch(sql, source.connection(), walsender) => {
-                    synchronous::report(&status, conflict.insert(found));
+                    synchronous::report(status, conflict.insert(found));
                 }
                 never = monitor.run(sql, walsender, source.wal_sender_timeout(), busy_limit) => match never {},
             }
         };
-        let mut gap = None;
-        let bypasses = &mut self.bypasses;
         let switch = stream.stream.switch;
-        let unlisted = stream.unlisted;
-        let can_resume_streaming = switch.await_resumption(sql, source.slot(), self.fallback_position);
-        let stopped_or_gap = async {
-            tokio::select! {
-                () = stop.asked() => {}
-                finding = publications::watch_for_gap(checker, bypasses) => {
-                    gap = Some(finding);
-                }
-                attached = attachments::watch(sql, &self.settings, attachments, &status) => self.attached.push(attached),
-                () = can_resume_streaming => {}
-                () = unlisted.changed() => {}
-                never = self.maintenance.run(sql, &self.settings, &status) => match never {},
-                never = horizon.run(&status) => match never {},
-            }
+        let fallback_position = self.walsender.fallback_position;
+        let subjects = Subjects { checker, switch, unlisted: stream.unlisted, fallback_position };
+        let mut reason = None;
+        let stop = async {
+            reason = Some(self.watches.run(subjects, horizon, self.stop.clone()).await);
             horizon.prepare_stop().await;
         };
-        let signals = Signals { stop: stopped_or_gap, server_gone, recorder: &mut self.recorder };
+        let signals = Signals { stop, server_gone, recorder: &mut self.recorder };
         let room = || switch.room(self.session_settings.max_bytes);
         let driven =
             drive_within(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock, room).await;
-        (driven, gap, conflict)
+        Stopped { driven, reason, conflict }
     }
 
     /// Logs the end of a session that began at `start`, and keeps the state that the next one needs.
-    fn finish_session(&mut self, session: &Session, start: Lsn, end: &End) {
+    fn finish_session(&mut self, session: &Session, start: Lsn, end: &End, last_session: LastSession) {
         // Any progress resets the backoff, even through WAL without outbox rows. In exactly-once mode only committed
         // progress counts, because the rest is received again.
         let reached = if self.sink.is_transactional() { session.checkpointed_position() } else { session.received() };
         // Progress in the bisection counts too: each bad row aborts a transaction, and the next attempt differs.
-        if reached > start || end.lessons.has_advanced_since(&self.bisection) {
-            self.backoff.reset();
+        if reached > start || self.carryover.has_bisection_advanced(end) {
+            self.waits.reset_retries();
         }
-        self.bisection.clone_from(&end.lessons);
-        self.settled_ahead = Arc::clone(&end.settled_ahead);
-        self.next_ticket = end.next_ticket;
+        self.carryover.keep_stream(end, last_session);
         self.open_dead_letters = session.open_dead_letters();
         events::ended(session, end);
         self.recorder.ended(session);
@@ -260,31 +279,23 @@ impl Supervisor {
             if self.stop.is_asked() {
                 return None;
             }
-            let wait = self.backoff.next_wait();
+            let wait = self.waits.next_retry();
             self.wait(wait).await;
         }
     }
 }
 
 /// Picks the main cause from everything that was reported when a session ended.
-pub(super) fn main_cause(
-    driven: Driven<PostgresError>,
-    is_fenced: bool,
-    lost_sink: Option<Failure>,
-    gap: Option<Finding>,
-) -> AttemptEnd {
+pub(super) fn main_cause(driven: Driven<PostgresError>, is_fenced: bool, lost_sink: Option<Failure>) -> AttemptEnd {
     let unfinished = Unfinished::of(&driven.end);
     let Driven { end: End { cause, .. }, source_error, sink_verdict } = driven;
-    if let (Cause::Aborted(_, failure), true) = (&cause, is_fenced) {
+    if is_fenced && let Cause::Aborted(_, failure) = &cause {
         return AttemptEnd::Fenced(failure.clone());
     }
     match (cause, lost_sink.or(sink_verdict)) {
         // This says more than the sink's fatal error, because it identifies the rejected record.
         (cause @ Cause::Undeliverable(..), _) => AttemptEnd::Session { cause, unfinished, source_error },
         (_, Some(failure)) => AttemptEnd::Sink(failure),
-        (cause, None) => match gap.filter(|_| cause == Cause::Stopped) {
-            Some(finding) => AttemptEnd::Unpublished(finding),
-            None => AttemptEnd::Session { cause, unfinished, source_error },
-        },
+        (cause, None) => AttemptEnd::Session { cause, unfinished, source_error },
     }
 }

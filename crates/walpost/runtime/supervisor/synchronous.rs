@@ -2,6 +2,8 @@
 //!
 //! The check runs before the relay connects, right after it has taken the slot, and periodically while it streams.
 
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -23,13 +25,40 @@ const RETRY_UNCHANGED_AFTER: Duration = Duration::from_secs(30);
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Watches a new stream while the relay finishes connecting, because its own commits would wait for that stream.
+pub(super) struct Guard {
+    sql: Arc<sql::Session>,
+    connection: ConnectionSettings,
+    walsender: Option<u32>,
+    is_transactional: bool,
+}
+
+impl Guard {
+    /// Runs `work`, and returns the stream with its result. Closes the stream at once if the server chooses it.
+    pub(super) async fn run<S, T>(&self, stream: S, work: impl Future<Output = T>) -> Result<(S, T), Conflict> {
+        let mut work = pin!(work);
+        tokio::select! {
+            result = &mut work => Ok((stream, result)),
+            conflict = watch(&self.sql, &self.connection, self.walsender) => {
+                drop(stream);
+                // The next attempt reuses the producer, so its transaction calls must finish.
+                if self.is_transactional {
+                    work.await;
+                }
+                Err(conflict)
+            }
+        }
+    }
+}
+
 impl Supervisor {
     /// Fails if a new connection is expected to become a synchronous standby.
     pub(super) async fn check_synchronous_before_connecting(&self, sql: &sql::Session) -> Result<(), AttemptEnd> {
         let Some(standbys) = read(sql).await? else { return Ok(()) };
-        let relay = Walsender::Disconnected(self.walsender_pid);
+        let relay = Walsender::Disconnected(self.walsender.pid);
         let conflict = standbys.conflict(relay);
         let is_unchanged = self
+            .walsender
             .last_conflict
             .as_ref()
             .is_some_and(|(last, at)| *last == conflict && at.elapsed() < RETRY_UNCHANGED_AFTER);
@@ -39,9 +68,18 @@ impl Supervisor {
         Ok(())
     }
 
+    pub(super) fn synchronous_guard(&self, sql: &Arc<sql::Session>) -> Guard {
+        Guard {
+            sql: Arc::clone(sql),
+            connection: self.settings.connection().clone(),
+            walsender: self.walsender.pid,
+            is_transactional: self.sink.is_transactional(),
+        }
+    }
+
     /// Records that the relay closed its stream because of this conflict.
     pub(super) fn pause_for(&mut self, conflict: Conflict) -> AttemptEnd {
-        self.last_conflict = Some((conflict.clone(), Instant::now()));
+        self.walsender.last_conflict = Some((conflict.clone(), Instant::now()));
         AttemptEnd::Synchronous(conflict)
     }
 }

@@ -124,8 +124,8 @@ impl Supervisor {
 
     /// Replaces a standby's unused Kafka client. It has the password from startup, whose rejection would be fatal.
     pub(super) fn renew_unused_sink(&mut self) {
-        let is_unused = self.is_standby() && !self.has_taken_slot;
-        self.has_taken_slot = true;
+        let is_unused = self.is_standby() && !self.milestones.has_taken_slot;
+        self.milestones.has_taken_slot = true;
         // A transactional sink renews its client when it opens, and holds the DLQ index that the standby has built.
         if is_unused
             && !self.sink.is_transactional()
