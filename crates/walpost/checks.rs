@@ -25,13 +25,16 @@ pub(crate) use context::{Context, Position};
 use futures_util::future::join_all;
 pub(crate) use rows::shared_ids;
 pub(crate) use setup::{exposed_dead_letters, exposed_outboxes, marker_indexes};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Finding, Hint, Severity, codes};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
 
 use crate::config::Settings;
 use crate::operations::error::SetupError;
-use crate::operations::polled::refuse_errors;
+use crate::operations::setting_up::polled::refuse_errors;
 pub(crate) use crate::telemetry::takeover::Server;
 
 /// Who runs a check.
@@ -132,7 +135,7 @@ list! {
     slot::two_phase: Wal, Setup, [Check, Status, Start];
     // The stream watches these two itself, because they stop it.
     wal::bypasses: Wal, Setup, [Check, Status, Wait];
-    wal::publication_gap: Wal, Setup, [Status, Wait, Takeover];
+    wal::unpublished_outbox: Wal, Setup, [Status, Wait, Takeover];
     wal::pattern_publication: Wal, Setup, [Check, Status, Wait, Takeover];
     wal::pattern_tables: Wal, Setup, [Check, Status, Wait, Relay];
     wal::preflight_errors: Wal, Setup, [Check, Status, Start];

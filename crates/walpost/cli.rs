@@ -36,7 +36,7 @@ use walpost_core::time::Timestamp;
 
 use crate::config::Purpose;
 use crate::exit::Exit;
-use crate::operations::destination;
+use crate::operations::reconfiguring::destination;
 use crate::report::problems::Detail;
 use crate::{commands, config, debezium, output, telemetry};
 

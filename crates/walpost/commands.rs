@@ -83,5 +83,5 @@ pub(crate) use wait::wait;
 #[doc(hidden)]
 pub use crate::compat::in_commands::*;
 pub use crate::exit::Outcome;
-pub use crate::operations::gap::Fill;
+pub use crate::operations::recovering::lost_slot::Fill;
 use crate::output::counted;

@@ -9,7 +9,7 @@ pub mod driver {
 
 #[deprecated(note = "only the walpost binary needs this")]
 pub mod former {
-    pub use crate::operations::orphaned_dlq::{LookupError as Unknown, *};
+    pub use crate::operations::reconfiguring::orphaned_dlq::{LookupError as Unknown, *};
 }
 
 #[deprecated(note = "moved to `walpost::telemetry::events`")]
@@ -24,7 +24,7 @@ pub mod letters {
 
 #[deprecated(note = "only the walpost binary needs this")]
 pub mod misfit {
-    pub use crate::operations::schema_check::*;
+    pub use crate::operations::checking::schema_check::*;
 }
 
 #[deprecated(note = "moved to `walpost::telemetry`")]
@@ -77,18 +77,18 @@ pub mod supervisor {
 pub(crate) mod in_backends {
     #[deprecated(note = "only the walpost binary needs this")]
     pub mod orphaned_dlq {
-        pub use crate::operations::orphaned_dlq::*;
+        pub use crate::operations::reconfiguring::orphaned_dlq::*;
     }
 
     #[deprecated(note = "only the walpost binary needs this")]
     pub mod schema_check {
-        pub use crate::operations::schema_check::*;
+        pub use crate::operations::checking::schema_check::*;
     }
 
     #[deprecated(note = "only the walpost binary needs this")]
     pub mod setup {
         pub use crate::operations::error::SetupError;
-        pub use crate::operations::setup::*;
+        pub use crate::operations::setting_up::setup::*;
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) mod in_backends {
 pub(crate) mod in_commands {
     pub use crate::commands::{DlqFormat as LetterForm, RecoveryOption as Way, StatusFormat as Form};
     pub use crate::operations::error::SetupError as Hindrance;
-    pub use crate::operations::setup::create;
+    pub use crate::operations::setting_up::setup::create;
 }
 
 /// Re-exported by `config::settings`.

@@ -11,7 +11,7 @@ mod characters;
 pub(crate) mod contract_files;
 pub mod environment;
 mod field;
-mod finding;
+pub(crate) mod finding;
 mod interpolate;
 pub(crate) mod key_file;
 pub(crate) mod log_filter;
@@ -38,8 +38,8 @@ use std::ops::Range;
 use std::path::Path;
 
 pub use environment::{Environment, Process};
-pub use finding::{Error, Finding, Place};
-use finding::{Findings, MAX_ERRORS};
+pub use finding::{Error, KeyFinding as Finding, Place};
+use finding::{Findings, KeyFinding, MAX_ERRORS};
 use overrides::Overrides;
 pub(crate) use overrides::empty_selector;
 pub(crate) use purpose::{Omitted, Purpose};
@@ -68,7 +68,7 @@ pub struct Loaded {
     /// The validated settings.
     pub settings: Settings,
     /// Problems that should be fixed but do not prevent startup.
-    pub warnings: Vec<Finding>,
+    pub warnings: Vec<KeyFinding>,
 }
 
 /// What messages call a configuration that has no file.
@@ -95,13 +95,13 @@ pub fn load(path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
 }
 
 /// Another program would take any newer destination for [`settings::Sink::Null`], and discard its events.
-fn with_released_sink(loaded: Loaded) -> Result<Loaded, Vec<Finding>> {
+fn with_released_sink(loaded: Loaded) -> Result<Loaded, Vec<KeyFinding>> {
     if loaded.settings.destination().is_none() {
         return Ok(loaded);
     }
     let sink = loaded.settings.sink_type();
     let reason = format!("[config_conflict] the Rust API does not support the {sink} sink; use the walpost program");
-    Err(vec![Finding { key: "sink.type".to_owned(), place: None, reason }])
+    Err(vec![KeyFinding { key: "sink.type".to_owned(), place: None, reason }])
 }
 
 pub(crate) fn load_for(purpose: Purpose, path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
@@ -123,16 +123,16 @@ pub(crate) fn load_for(purpose: Purpose, path: &Path, env: &dyn Environment) -> 
 ///
 /// # Errors
 /// Returns all errors in the text, in file order.
-pub fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
+pub fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<KeyFinding>> {
     parse_any(text, is_public, env).and_then(with_released_sink)
 }
 
 /// Like [`parse`], for every type of sink.
-pub(crate) fn parse_any(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
+pub(crate) fn parse_any(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<KeyFinding>> {
     parse_for(Purpose::Relay, text, is_public, env)
 }
 
-fn parse_for(purpose: Purpose, text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
+fn parse_for(purpose: Purpose, text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<KeyFinding>> {
     let parse = |omitted: &Omitted| parse_without(omitted, purpose, text, is_public, env);
     let errors = match parse(&Omitted::default()) {
         Ok(loaded) => return Ok(loaded),
@@ -155,7 +155,7 @@ fn parse_without(
     text: &str,
     is_public: bool,
     env: &dyn Environment,
-) -> Result<Loaded, Vec<Finding>> {
+) -> Result<Loaded, Vec<KeyFinding>> {
     let (mut root, syntax_errors) = DeTable::parse_recoverable(text);
     if !syntax_errors.is_empty() {
         return Err(
@@ -189,7 +189,7 @@ fn parse_without(
 
 /// Converts TOML syntax errors to findings. Avoids the parser's `Display`, which prints the offending line, because
 /// that line may contain a password.
-fn syntax_findings(text: &str, syntax_errors: &[toml::de::Error]) -> Vec<Finding> {
+fn syntax_findings(text: &str, syntax_errors: &[toml::de::Error]) -> Vec<KeyFinding> {
     let mut findings = Findings::default();
     for error in syntax_errors.iter().take(MAX_ERRORS + 1) {
         let place = error.span().map(|span| Place::of(text, span.start));
@@ -217,7 +217,7 @@ fn key_at(text: &str, span: Range<usize>) -> Option<&str> {
 }
 
 /// Detects a file in another format (a Debezium connector configuration or JSON) and returns an error that says so.
-fn detect_other_format(text: &str) -> Option<Finding> {
+fn detect_other_format(text: &str) -> Option<KeyFinding> {
     let is_connector = text.lines().any(|line| {
         let line = line.trim_start().trim_start_matches('"');
         ["connector.class", "debezium.source.", "debezium.sink.", "kind: KafkaConnector"]
@@ -236,7 +236,7 @@ fn detect_other_format(text: &str) -> Option<Finding> {
         }
         (false, false) => return None,
     };
-    Some(Finding { key: String::new(), place: None, reason: reason.to_owned() })
+    Some(KeyFinding { key: String::new(), place: None, reason: reason.to_owned() })
 }
 
 /// Warns about each literal password. Call it only for a world-readable file.

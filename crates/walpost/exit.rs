@@ -3,8 +3,10 @@
 use std::fmt::Write;
 use std::io::Write as _;
 
-use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::{Diagnostic, Finding, Hint};
+use walpost_core::codes::{self, Code};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::client::error::Class;
 

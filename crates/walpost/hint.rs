@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use walpost_core::internal::hint;
-pub(crate) use walpost_core::internal::hint::command;
+use walpost_core::problem::hint;
+pub(crate) use walpost_core::problem::hint::command;
 
 use crate::output::is_terminal_control;
 

@@ -1,6 +1,8 @@
 //! The manual of this version, inside the program, so that a message can point to it wherever walpost is installed.
 
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 
 /// The page that lists the others.
 pub(crate) const INDEX: &str = "README";

@@ -1,5 +1,7 @@
 //! The work that the commands and the relay share: setup, backfills, fills, pruning, and the records on which they rely.
 //!
+//! The modules are grouped by what the user does. All groups share `error`, `history`, `long_reads` and `rows`.
+//!
 //! # Design decisions
 //!
 //! - **In WAL mode, flag no row as published, and prune by transaction ID.** Delivery needs no write to the outbox, and
@@ -17,38 +19,14 @@
 //! - **Sort a replay in a temporary file before sending it.** It knows every topic and bad row in advance, holds no
 //!   snapshot during an outage, and treats archives like tables.
 
-pub(crate) mod added_outboxes;
-pub(crate) mod backfill;
-pub(crate) mod continuity;
-pub(crate) mod delivery;
-pub(crate) mod destination;
-pub(crate) mod dlq_listing;
-pub(crate) mod endpoint;
+pub(crate) mod checking;
 pub(crate) mod error;
-pub(crate) mod gap;
 pub(crate) mod history;
 pub(crate) mod long_reads;
-pub(crate) mod marker_indexes;
-pub(crate) mod observed;
-pub(crate) mod orphaned_dlq;
-pub(crate) mod patterns;
-pub(crate) mod polled;
-pub(crate) mod preview;
-pub(crate) mod profile;
+pub(crate) mod monitoring;
 pub(crate) mod prune;
-pub(crate) mod publisher;
-pub(crate) mod reconcile;
-pub(crate) mod redactions;
-pub(crate) mod reused_ids;
+pub(crate) mod reading;
+pub(crate) mod reconfiguring;
+pub(crate) mod recovering;
 pub(crate) mod rows;
-pub(crate) mod schema_check;
-pub(crate) mod selection;
-pub(crate) mod setup;
-pub(crate) mod sink_check;
-pub(crate) mod slot_copy;
-pub(crate) mod status_words;
-pub(crate) mod support;
-pub(crate) mod switch;
-pub(crate) mod trial;
-pub(crate) mod updates;
-pub(crate) mod wanted;
+pub(crate) mod setting_up;

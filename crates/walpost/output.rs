@@ -13,8 +13,11 @@ use std::sync::{Mutex, PoisonError};
 use console::Term;
 pub(crate) use problem::{Line, Problem};
 pub(crate) use terminal::{laid_out, laid_out_after};
-pub(crate) use walpost_core::internal::counted;
-use walpost_core::internal::{Diagnostic, Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+pub(crate) use walpost_core::util::counted::counted;
 
 use crate::exit::Exit;
 use crate::progress;

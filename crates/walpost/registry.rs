@@ -13,11 +13,14 @@ use std::time::{Duration, Instant};
 use client::Client;
 pub(crate) use client::{FetchError, PLACEHOLDER_SUBJECT, Server};
 pub(crate) use login::Authorization;
+use walpost_core::codes;
+use walpost_core::diagnostics::route_error::{PendingSchema, RouteError};
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::lasting::{self, Lifetime, log_finding};
-use walpost_core::internal::{Finding, PendingSchema, RouteError, codes, leading_code};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::text::leading_code;
 use walpost_core::time::Timestamp;
-use walpost_events::internal::{Commit, Decision, Fetch, Outcome, Policy};
+use walpost_events::freshness::{Commit, Decision, Fetch, Outcome, Policy};
 use walpost_events::registry::{Encoder, Schemas};
 
 use crate::wall_clock::wall_clock;

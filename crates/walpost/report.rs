@@ -10,7 +10,10 @@ pub(crate) mod repeats;
 pub(crate) use events::Events;
 use indicatif::HumanBytes;
 use problems::Detail;
-use walpost_core::internal::{Finding, Hint, Severity, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::usage::Usage;
 
 use crate::config::Settings;

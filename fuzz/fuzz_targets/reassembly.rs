@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use libfuzzer_sys::fuzz_target;
 use walpost_core::protocol::frame::Frame;
-use walpost_core::wal::internal::Reassembler;
+use walpost_core::wal::reassembly::Reassembler;
 
 const OUTBOX: u32 = 1;
 const BUDGET: usize = 2_000;

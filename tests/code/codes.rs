@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use walpost_core::internal::codes;
+use walpost_core::codes;
 
 use crate::support::rig::WALPOST;
 use crate::support::sources::{documented, sources};

@@ -67,18 +67,32 @@ fn no_crate_has_an_import_cycle() {
     }
 }
 
+/// The directories that only group operations.
+const GROUPS: [&str; 6] = ["checking", "monitoring", "reading", "reconfiguring", "recovering", "setting_up"];
+
 fn graph_of_operations() -> Graph {
     let directory = "crates/walpost/operations";
     let mut graph = Graph::new();
     for (path, text) in sources(&[directory]) {
         let relative = path.strip_prefix(root().join(directory)).unwrap().with_extension("");
-        let module = relative.iter().next().unwrap().to_string_lossy().into_owned();
-        // Rewrite the paths as if `operations` were the crate.
-        let relative_prefix = "super::".repeat(relative.iter().count());
-        let text = text.replace("crate::", "top::").replace("top::operations::", "crate::");
-        let mut imported = imported_modules(&text.replace(&relative_prefix, "crate::"));
-        imported.retain(|name| *name != module && root().join(directory).join(format!("{name}.rs")).exists());
-        graph.entry(module).or_default().extend(imported);
+        let mut names: Vec<&str> = relative.iter().map(|name| name.to_str().unwrap()).collect();
+        if GROUPS.contains(&names[0]) {
+            names.remove(0);
+        }
+        let Some(module) = names.first() else { continue };
+        // Rewrite the paths as if `operations` were the crate, and had no groups.
+        let mut text = text.replace("crate::", "top::").replace("top::operations::", "crate::");
+        text = text.replace(&"super::".repeat(names.len()), "crate::");
+        for group in GROUPS {
+            text = text.replace(&format!("crate::{group}::"), "crate::");
+        }
+        let mut imported = imported_modules(&text);
+        imported.remove(*module);
+        graph.entry((*module).to_owned()).or_default().extend(imported);
+    }
+    let modules: BTreeSet<String> = graph.keys().cloned().collect();
+    for imported in graph.values_mut() {
+        imported.retain(|name| modules.contains(name));
     }
     graph
 }
@@ -86,7 +100,8 @@ fn graph_of_operations() -> Graph {
 #[test]
 fn the_operations_have_no_import_cycle_and_rows_needs_none_of_them() {
     let graph = graph_of_operations();
-    assert!(graph["switch"].contains("observed") && graph["gap"].contains("rows"), "{graph:?}");
+    assert!(graph["switch"].contains("observed") && graph["lost_slot"].contains("rows"), "{graph:?}");
+    assert!(graph["setup"].contains("backfill"), "{graph:?}");
     assert_eq!(graph["error"], BTreeSet::new());
     assert_eq!(Vec::from_iter(&graph["rows"]), ["error"]);
     assert_eq!(cyclic_modules(graph), Vec::<String>::new());

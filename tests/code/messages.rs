@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use fancy_regex::Regex;
-use walpost_core::internal::codes::{self, Nature};
+use walpost_core::codes::{self, Nature};
 
 use super::codes::PRODUCT;
 use crate::support::rig::WALPOST;
@@ -66,9 +66,9 @@ fn every_finding_of_the_relay_is_passing_or_lasting() {
         "checks/slot.rs",
         "checks/dlq.rs",
         "checks/context.rs",
-        "operations/endpoint.rs",
-        "operations/gap/analysis.rs",
-        "operations/trial.rs",
+        "operations/monitoring/endpoint.rs",
+        "operations/recovering/lost_slot/analysis.rs",
+        "operations/checking/trial.rs",
         "set_up/review.rs",
         "set_up/plan/privileges.rs",
         "set_up/plan/publications.rs",
@@ -136,7 +136,8 @@ fn suggested_commands_come_from_hints() {
 
 #[test]
 fn only_released_functions_use_the_finding_that_is_text() {
-    let released = ["core/src/diagnostic", "admin/preflight.rs", "set_up/released/", "telemetry/events.rs"];
+    let released =
+        ["core/src/diagnostics", "core/src/problem", "admin/preflight.rs", "set_up/released/", "telemetry/events.rs"];
     assert_eq!(find(r"(\.sentence\b|without_severity)", &released), BTreeSet::new());
 }
 

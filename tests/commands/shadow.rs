@@ -1,6 +1,6 @@
 //! `walpost shadow`, beside a scripted producer and beside a real Debezium.
 
-use walpost_kafka::internal::key_hash;
+use walpost_kafka::producer::partitioner::key_hash;
 use walpost_testkit::consumer::Received;
 use walpost_testkit::producer::produce;
 use walpost_testkit::relay::{Ended, Relay};

@@ -1,6 +1,6 @@
 //! Columns of type `timestamp` that hold local time.
 
-use walpost_postgres::poll::internal::latest_local_time;
+use walpost_postgres::poll::time::latest_local_time;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 

@@ -1,7 +1,9 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Decides whether a relay's stream had a break, and whether that break is closed.
 //!
 //! The stream gives no sign when it omits a table's rows, so walpost compares the catalog with what it has stored.
-//! [`plan`] takes the stored [`Records`], the facts of the [`Catalog`] and an [`Event`], and returns writes that the
+//! [`plan`] takes the stored [`Records`], the facts of the [`CatalogFacts`] and an [`Occasion`], and returns writes that the
 //! caller applies in one transaction. A crash therefore cannot erase the evidence of a gap before the gap is stored. A
 //! command that only reads ignores the writes.
 //!
@@ -16,11 +18,11 @@ mod adoption;
 mod backlog;
 mod catalog;
 mod closing;
-mod event;
 mod evidence;
 mod gap;
 #[cfg(test)]
 mod model;
+mod occasion;
 mod periods;
 mod planner;
 mod range;
@@ -31,12 +33,12 @@ mod tests;
 mod writes;
 
 pub use backlog::{Backlog, LateEntry, needs_backlog};
-pub use catalog::{Bypass, Catalog, Details, FormerTable, Leaf, Moment, OutboxFacts, Setup};
+pub use catalog::{Bypass, CatalogFacts, Details, FormerTable, Leaf, OutboxFacts, ServerPoint, Setup};
 pub use closing::{Obstacle, Reading};
-pub use event::Event;
 pub use evidence::{Assessment, leaves_to_inspect, needs_details};
 pub use gap::{Certainty, Change, Gap, GapDetails, OpenGap, StoredGap};
+pub use occasion::Occasion;
 pub use planner::plan;
 pub use range::{ANOTHER_SERVER, Range};
 pub use records::{Entries, OutboxRecord, Period, PublicationEntry, Records};
-pub use writes::{Listing, Notice, Plan, Write};
+pub use writes::{Listing, Plan, PlanNotice, Write};

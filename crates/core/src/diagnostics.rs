@@ -4,5 +4,8 @@ pub mod code;
 pub mod failure;
 pub mod finding;
 pub mod label;
-pub(crate) mod route_error;
+#[doc(hidden)]
+pub mod route_error;
 pub mod row_error;
+#[doc(hidden)]
+pub mod text_finding;

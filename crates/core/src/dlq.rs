@@ -12,9 +12,11 @@
 //! The session decides which rows to dead-letter, and a [`DeadLetters`](crate::port::DeadLetters) store keeps them.
 
 pub mod admin;
-pub(crate) mod deferral;
+#[doc(hidden)]
+pub mod deferral;
 mod matching;
-pub(crate) mod probes;
+#[doc(hidden)]
+pub mod probes;
 pub(crate) mod reference;
 mod wal_row;
 

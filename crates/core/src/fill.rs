@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Decides whether and how a fill recovers a gap.
 //!
 //! The preview, the fill by hand and the automatic fill call [`plan()`] with the facts that they have read. The
@@ -5,8 +7,8 @@
 
 mod concern;
 mod facts;
-mod forecast;
-mod plan;
+pub mod forecast;
+pub mod plan;
 #[cfg(test)]
 mod simulation;
 

@@ -16,26 +16,31 @@
 //!
 //! In poll mode, [`poll::Poller`] takes the place of the session, and the router gets its rows from the table.
 
-mod codes;
+#[doc(hidden)]
+pub mod codes;
 mod compat;
 pub mod connect;
-mod continuity;
+#[doc(hidden)]
+pub mod continuity;
 pub mod delivery;
-mod diagnostic;
 pub mod diagnostics;
 pub mod dlq;
-mod fill;
-mod guard;
 #[doc(hidden)]
-pub mod internal;
-mod matching;
+pub mod fill;
+#[doc(hidden)]
+pub mod guard;
+#[doc(hidden)]
+pub mod matching;
 pub mod poll;
 pub mod port;
 pub mod position;
+#[doc(hidden)]
+pub mod problem;
 pub mod protocol;
 pub mod record;
 pub mod router;
-mod rows;
+#[doc(hidden)]
+pub mod rows;
 pub mod table;
 pub mod time;
 pub mod trace;

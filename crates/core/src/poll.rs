@@ -25,7 +25,8 @@ mod publisher;
 #[cfg(test)]
 mod simulation;
 mod slow_keys;
-pub(crate) mod work_time;
+#[doc(hidden)]
+pub mod work_time;
 
 use std::sync::Arc;
 use std::time::Duration;

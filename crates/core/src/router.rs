@@ -12,7 +12,8 @@
 //! topics are shared. A column that needs conversion costs more, because it is parsed into a [Connect
 //! value](crate::connect) and then serialized by a [converter](crate::connect::convert).
 
-pub(crate) mod adoption;
+#[doc(hidden)]
+pub mod adoption;
 mod binding;
 mod body;
 mod checks;
@@ -22,16 +23,21 @@ mod converted;
 pub mod event;
 mod extensions;
 mod extraction;
-mod filter;
+#[doc(hidden)]
+pub mod filter;
 mod headers;
 #[doc(hidden)]
-pub mod internal;
-mod json_field;
+pub mod json_field;
 mod options;
 pub mod outbox;
+#[doc(hidden)]
+pub mod own_headers;
 mod placement;
 pub(crate) mod row_fields;
-mod topic;
+#[doc(hidden)]
+pub mod time_zone;
+#[doc(hidden)]
+pub mod topic;
 pub mod transform;
 
 use std::sync::Arc;
@@ -44,11 +50,12 @@ use self::body::EnvelopeParts;
 use self::column::Column;
 pub use self::connector::Connector;
 pub use self::extensions::{Extensions, Input};
-use self::internal::{Source, TimeZone};
+use self::json_field::Source;
 pub use self::options::{
     EmptyArrayBehavior, FieldNameAdjustment, FormerName, InvalidOperation, Missing, NullBehavior, Options,
 };
 pub use self::placement::{Placement, Target};
+use self::time_zone::TimeZone;
 use self::topic::{Rename, Routes, uses_schema};
 use self::transform::SharedTransform;
 use crate::connect::Value;
@@ -124,7 +131,7 @@ impl Router {
 
     /// Unstable. Adds a filter.
     #[doc(hidden)]
-    pub fn add_filter(&mut self, filter: internal::Filter) {
+    pub fn add_filter(&mut self, filter: filter::Filter) {
         self.extensions.filters.push(filter);
     }
 
@@ -306,7 +313,7 @@ impl Router {
             && let Some(Cell::Text(id @ [_, ..])) = event.cells.get(*index)
             && let Ok(Routed::Record(record)) = &mut routed
         {
-            let name = format!("{}{table} {}", internal::UNIQUE_ID, id.escape_ascii());
+            let name = format!("{}{table} {}", own_headers::UNIQUE_ID, id.escape_ascii());
             record.headers.push(Header { name: name.into(), value: None });
         }
         routed

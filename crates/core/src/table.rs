@@ -1,7 +1,8 @@
 //! The name of a table, and its description in the catalog.
 
 pub mod description;
-pub(crate) mod name_lookup;
+#[doc(hidden)]
+pub mod name_lookup;
 
 use std::fmt;
 

@@ -1,13 +1,16 @@
 //! Small utilities without domain logic.
 
 pub mod backoff;
-pub(crate) mod counted;
+#[doc(hidden)]
+pub mod counted;
 pub(crate) mod json_object;
 pub mod nearest;
 pub mod options;
-pub(crate) mod quotable;
+#[doc(hidden)]
+pub mod quotable;
 #[cfg(test)]
 pub(crate) mod random;
 pub(crate) mod slab;
 pub mod text_file;
-pub(crate) mod topic_name;
+#[doc(hidden)]
+pub mod topic_name;

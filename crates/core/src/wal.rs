@@ -21,11 +21,11 @@
 pub mod catalog;
 pub mod feedback;
 pub mod inserts;
-#[doc(hidden)]
-pub mod internal;
 pub mod preview;
-mod reassembly;
-pub(crate) mod recovery;
+#[doc(hidden)]
+pub mod reassembly;
+#[doc(hidden)]
+pub mod recovery;
 pub(crate) mod resume;
 pub mod session;
 pub mod startup;

@@ -16,7 +16,8 @@
 
 pub mod cloudevents;
 pub mod contract;
-mod freshness;
+#[doc(hidden)]
+pub mod freshness;
 mod json;
 mod json_schema;
 mod key;
@@ -28,10 +29,3 @@ pub mod volatile;
 
 pub use key::Key;
 pub use pipeline::Pipeline;
-
-/// Unstable: only the walpost binary may use this module, and any release can change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::freshness::{Commit, Decision, Fetch, Outcome, Policy};
-    pub use crate::redact::matches::{MAX_KINDS, Matches, Streaks, without_streaks};
-}

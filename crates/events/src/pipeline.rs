@@ -1,7 +1,8 @@
 //! Runs the steps of one outbox around its router.
 
+use walpost_core::codes;
+use walpost_core::diagnostics::route_error::RouteError;
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::{RouteError, codes};
 use walpost_core::record::Record;
 use walpost_core::router::transform::{Attributes, Columns, Route, Transform};
 

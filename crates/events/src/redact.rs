@@ -1,7 +1,8 @@
 //! Removes, masks, hashes or encrypts parts of a payload, and headers.
 
 pub(crate) mod cipher;
-pub(crate) mod matches;
+#[doc(hidden)]
+pub mod matches;
 pub(crate) mod path;
 mod redaction;
 mod streak;

@@ -12,8 +12,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
+use walpost_core::diagnostics::route_error::RouteError;
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::RouteError;
 use walpost_core::time::Timestamp;
 
 use crate::cloudevents::BINARY;

@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Checks brokers and topics before anything is sent, and reports all errors and weak settings at once.
 //!
 //! The check creates and writes nothing. It cannot verify write access to a topic, because brokers report a missing
@@ -14,9 +16,12 @@ pub use lookup::TopicLookup;
 use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
 use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
-use walpost_core::diagnostics::finding as released;
-use walpost_core::internal::TopicId;
-use walpost_core::internal::{Finding, Hint, Severity, codes, topic_name};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::text_finding::TextFinding;
+use walpost_core::problem::finding::{Finding, TopicId};
+use walpost_core::problem::hint::Hint;
+use walpost_core::util::topic_name;
 
 use crate::client::context::Context;
 use crate::client::topic_configs::{alter_command, subject_of, value_of};
@@ -46,8 +51,8 @@ struct Existing {
 
 /// Checks the brokers and each topic, in at most about 15 s. `topics` lists the topics that are known in advance, and
 /// may be empty.
-pub async fn check(settings: &Settings, topics: &[String]) -> Vec<released::Finding> {
-    walpost_core::internal::released(findings(settings, topics).await)
+pub async fn check(settings: &Settings, topics: &[String]) -> Vec<TextFinding> {
+    walpost_core::problem::finding::released(findings(settings, topics).await)
 }
 
 /// Like [`check`], with typed findings.

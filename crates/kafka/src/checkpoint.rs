@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Stores checkpoints in a dedicated compacted topic. Each relay has one record, keyed by its name and written in the
 //! Kafka transaction that carries the events.
 //!
@@ -12,11 +14,11 @@
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::finding as released;
-use walpost_core::internal::Finding;
-use walpost_core::internal::hint::command;
+use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::port;
 use walpost_core::position::{Checkpoint, Epoch};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::command;
 use walpost_core::protocol::lsn::Lsn;
 
 use crate::internal_topic;
@@ -151,8 +153,8 @@ impl CheckpointTopic {
     }
 
     /// Reports problems with the topic, including settings that weaken the delivery guarantees.
-    pub async fn check(&self) -> Vec<released::Finding> {
-        walpost_core::internal::released(checkpoint_topic_findings(self).await)
+    pub async fn check(&self) -> Vec<TextFinding> {
+        walpost_core::problem::finding::released(checkpoint_topic_findings(self).await)
     }
 
     /// Waits until every record written so far is either aborted or committed and readable. Returns whether it had to

@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! A librdkafka producer with a thread that dispatches its events to the [`Context`].
 //!
 //! rdkafka's `ThreadedProducer` does the same, but it polls for 100 ms at a time and spins through the last
@@ -11,7 +13,7 @@ pub(crate) mod create_topic;
 pub(crate) mod inbox;
 pub(crate) mod message;
 pub(crate) mod raw;
-pub(crate) mod release;
+pub mod release;
 pub(crate) mod reload;
 mod throttle;
 pub(crate) mod token;

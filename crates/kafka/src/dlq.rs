@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Stores dead letters in a compacted topic, along with their states and operators' requests.
 //!
 //! # Records
@@ -43,12 +45,12 @@ use records::RecordBuilder;
 pub(crate) use sink::TransactionalDlq;
 use tracing::debug;
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::finding as released;
+use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::dlq::admin::Unreadable;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked};
-use walpost_core::internal::Finding;
-use walpost_core::internal::hint::command;
 use walpost_core::port::DeadLetters;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::command;
 use walpost_core::time::Timestamp;
 use writer::{DlqWriter, write_failure};
 
@@ -236,8 +238,8 @@ impl DlqTopic {
     }
 
     /// Reports problems with the topic, including settings that weaken the delivery guarantees.
-    pub async fn check(&self) -> Vec<released::Finding> {
-        walpost_core::internal::released(dlq_topic_findings(self).await)
+    pub async fn check(&self) -> Vec<TextFinding> {
+        walpost_core::problem::finding::released(dlq_topic_findings(self).await)
     }
 
     /// Reads the records committed since the last read. Writes nothing.

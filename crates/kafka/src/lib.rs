@@ -20,15 +20,21 @@
 //!   is not a documented use of its API, so a test checks it.
 
 mod bearer;
-mod check;
-mod checkpoint;
-mod client;
+#[doc(hidden)]
+pub mod check;
+#[doc(hidden)]
+pub mod checkpoint;
+#[doc(hidden)]
+pub mod client;
 mod compat;
-mod dlq;
+#[doc(hidden)]
+pub mod dlq;
 mod internal_topic;
 mod oauth;
-mod producer;
-mod reader;
+#[doc(hidden)]
+pub mod producer;
+#[doc(hidden)]
+pub mod reader;
 mod settings;
 mod transaction;
 
@@ -44,17 +50,3 @@ pub use reader::stable_offset::settle_topic;
 pub use reader::{LastValues, ReadError, read_topic};
 pub use settings::{Limits, SettingError, Settings, TopicCreation};
 pub use transaction::Transactional;
-
-/// Unstable: only the walpost binary may use this module, and any release can change it.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::check::{
-        TopicLookup, current_partitions, findings, log_in, max_record_bytes, request_timeout, seen_partitions,
-    };
-    pub use crate::checkpoint::checkpoint_topic_findings;
-    pub use crate::client::release::too_old_for_transactions;
-    pub use crate::dlq::dlq_topic_findings;
-    pub use crate::producer::partitioner::{key_hash, partitioner_name};
-    pub use crate::producer::pool::close_extra_clients;
-    pub use crate::reader::events::{Removals, is_compacted, partition_count, removals, topic_exists};
-}

@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! The Kafka sink. Records wait in [per-partition queues](batching), go to a [pool] of librdkafka clients in
 //! batches, and each gets one delivery report.
 //!
@@ -14,8 +16,8 @@ pub(crate) mod by_topic;
 mod cause;
 mod closed_topics;
 pub(crate) mod partition_counts;
-pub(crate) mod partitioner;
-pub(crate) mod pool;
+pub mod partitioner;
+pub mod pool;
 pub(crate) mod probe;
 pub(crate) mod record;
 mod retention;

@@ -1,9 +1,11 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Reads topics: Kafka Connect offsets, checkpoints, dead letters and [events].
 //!
 //! The consumer joins no group and commits no offsets. It sees only committed records, and stops at the end offset that
 //! it found when it began.
 
-pub(crate) mod events;
+pub mod events;
 mod offsets;
 pub(crate) mod stable_offset;
 

@@ -32,9 +32,9 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
-use walpost_core::internal::lasting::{Lifetime, raise};
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket, TransactionalSink, Window};
 use walpost_core::position::{Checkpoint, Identity, Timeline};
+use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Headers, Record};
 

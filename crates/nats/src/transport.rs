@@ -15,7 +15,7 @@ use message::Outgoing;
 use options::Options;
 use serde::Deserialize;
 use session::{Session, Unanswered};
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Connection, Destination, ErrorKind, Message, Node, Pending, Reader, SendError, Values};
 

@@ -1,26 +1,38 @@
 //! Inspects and prepares the database: preflight checks and repair.
 
-pub(crate) mod blockers;
-pub(crate) mod checks;
-pub(crate) mod discovery;
+#[doc(hidden)]
+pub mod blockers;
+#[doc(hidden)]
+pub mod checks;
+#[doc(hidden)]
+pub mod discovery;
 pub mod failover;
-pub(crate) mod functions;
+#[doc(hidden)]
+pub mod functions;
 pub mod inspect;
 pub mod patroni;
 pub mod preflight;
-pub(crate) mod publication_access;
-pub(crate) mod publication_change;
+#[doc(hidden)]
+pub mod publication_access;
+#[doc(hidden)]
+pub mod publication_change;
 pub(crate) mod publication_sql;
 pub(crate) mod recorded_sql;
-pub(crate) mod removal;
+#[doc(hidden)]
+pub mod removal;
 pub mod repair;
-pub(crate) mod sessions;
-pub(crate) mod standby;
+#[doc(hidden)]
+pub mod sessions;
+#[doc(hidden)]
+pub mod standby;
 pub mod synchronous;
-pub(crate) mod table_costs;
-pub(crate) mod timelines;
+#[doc(hidden)]
+pub mod table_costs;
+#[doc(hidden)]
+pub mod timelines;
 pub mod usage;
-pub(crate) mod writers;
+#[doc(hidden)]
+pub mod writers;
 
 /// Plans and applies the basic setup of WAL mode.
 pub mod setup {

@@ -13,9 +13,9 @@ use std::path::PathBuf;
 pub use file::FileStore;
 pub use postgres::PostgresStore;
 pub use slot::SlotStore;
-use walpost_core::internal::hint::command;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch};
+use walpost_core::problem::hint::command;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::{Expected, ServerState, SlotState};
 

@@ -3,7 +3,8 @@
 pub mod connection;
 pub mod error;
 pub mod identifier;
-pub(crate) mod long_reads;
+#[doc(hidden)]
+pub mod long_reads;
 pub mod replication;
 pub(crate) mod server_time;
 pub(crate) mod socket;

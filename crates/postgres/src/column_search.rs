@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Finds out which of many outboxes have a row with some value, without a statement for each.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,8 +11,8 @@ use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field, table_name};
-use crate::erased::{hash_sql, may_read};
 use crate::json_fields;
+use crate::own_records::erased::{hash_sql, may_read};
 use crate::snapshot::comparison::Comparison;
 
 /// The most tables and partitions that one statement reads. It locks them and their indexes, and all sessions share

@@ -1,8 +1,10 @@
-//! Reads the inputs of [the plan of periods, ranges and gaps](walpost_core::internal::continuity), and applies its
+//! Unstable: only walpost's own crates may use this path.
+//!
+//! Reads the inputs of [the plan of periods, ranges and gaps](walpost_core::continuity), and applies its
 //! writes. Nothing here decides what a change means.
 
 mod apply;
-mod backlog;
+pub mod backlog;
 mod catalog;
 mod gap_rows;
 mod listing;

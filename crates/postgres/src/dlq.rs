@@ -10,9 +10,12 @@
 //! for a row in the new cluster's WAL.
 
 pub mod admin;
-pub(crate) mod columns;
-pub(crate) mod deferred;
-pub(crate) mod fetch;
+#[doc(hidden)]
+pub mod columns;
+#[doc(hidden)]
+pub mod deferred;
+#[doc(hidden)]
+pub mod fetch;
 mod headers;
 pub mod orphaned;
 mod parked;
@@ -23,8 +26,8 @@ pub(crate) mod text;
 
 pub use fetch::{Fetched, RowReader};
 pub use store::DlqTable;
-use walpost_core::internal::hint::command;
 use walpost_core::position::Identity;
+use walpost_core::problem::hint::command;
 
 use crate::client::error::{Class, Error as SqlError, Phase, needs_operator};
 

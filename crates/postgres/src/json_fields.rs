@@ -1,7 +1,10 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Reads an outbox's JSON fields, and applies its filters, in SQL.
 
 use walpost_core::router::Router;
-use walpost_core::router::internal::{Filter, Source};
+use walpost_core::router::filter::Filter;
+use walpost_core::router::json_field::Source;
 
 use crate::client::identifier::{quote_identifier, quote_literal};
 

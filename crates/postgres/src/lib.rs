@@ -6,6 +6,7 @@
 //! - [`dlq`] stores dead letters in a table.
 //! - [`snapshot`] reads outbox rows directly from their tables, and [`backfill`] stores the progress of a backfill.
 //! - [`poll`] reads and marks the rows of a polled outbox, and keeps the leases.
+//! - [`own_records`] stores what else a relay must remember, in the schema `walpost`.
 //! - [`retention`] removes published rows.
 //! - [`admin`] inspects the server, runs preflight checks and analyzes gaps after WAL was lost.
 //! - [`objects`] lists what walpost can create, and [`set_up`] plans and creates it.
@@ -19,31 +20,28 @@ mod bounds;
 mod catalog_sql;
 pub mod checkpoint;
 pub mod client;
-mod column_search;
-mod compat;
-mod continuity;
-mod destination;
-pub mod dlq;
-mod dropped;
-mod erased;
-mod history;
-mod horizon;
 #[doc(hidden)]
-pub mod internal;
-mod json_fields;
-mod objects;
-mod origin;
-mod outbox_records;
+pub mod column_search;
+mod compat;
+#[doc(hidden)]
+pub mod continuity;
+pub mod dlq;
+#[doc(hidden)]
+pub mod json_fields;
+#[doc(hidden)]
+pub mod objects;
+#[doc(hidden)]
+pub mod own_records;
 pub mod poll;
-mod publisher;
 pub mod retention;
-mod row_state;
-mod sample;
-mod sequences;
+#[doc(hidden)]
+pub mod row_state;
+#[doc(hidden)]
+pub mod sample;
 // The name `setup` is a released path.
-mod set_up;
+#[doc(hidden)]
+pub mod set_up;
 pub mod snapshot;
-mod statistics;
 pub mod wal;
 mod xid;
 

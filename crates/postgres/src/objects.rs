@@ -1,13 +1,15 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! The list of all objects that walpost can create in a database, with their SQL, purpose, owner and grants.
 //!
 //! To add a table or a function, declare it in [`tables`] or [`functions`], and let the relay want it. The plans of
 //! `init`, `config sql` and `remove` follow from that.
 
 pub(crate) mod functions;
-pub(crate) mod outboxes;
+pub mod outboxes;
 pub(crate) mod tables;
 
-use walpost_core::internal::codes::{self, Code};
+use walpost_core::codes::{self, Code};
 use walpost_core::table::TableName;
 
 pub use self::functions::Functions;

@@ -40,24 +40,32 @@
 //! `TRUNCATE` or a recreated table is therefore published too.
 
 mod admin;
-pub(crate) mod arrivals;
-mod hazards;
-mod held;
+#[doc(hidden)]
+pub mod arrivals;
+#[doc(hidden)]
+pub mod hazards;
+#[doc(hidden)]
+pub mod held;
 mod id_order;
 #[doc(hidden)]
-pub mod internal;
-mod join;
+pub mod join;
 mod lease;
-mod old_snapshot;
-mod progress;
+#[doc(hidden)]
+pub mod old_snapshot;
+#[doc(hidden)]
+pub mod progress;
 mod prune;
 mod read;
-mod rejected;
-mod removals;
+#[doc(hidden)]
+pub mod rejected;
+#[doc(hidden)]
+pub mod removals;
 pub(crate) mod sql;
 mod sweep;
-mod time;
-mod write;
+#[doc(hidden)]
+pub mod time;
+#[doc(hidden)]
+pub mod write;
 
 pub use admin::{Blocking, Summary};
 pub use lease::Instance;
@@ -67,9 +75,9 @@ use sql::Sql;
 pub use sweep::Sweep;
 use time::TimeColumn;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::internal::rows::Reason;
 use walpost_core::poll::Settings;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::rows::Reason;
 
 use crate::admin::inspect::Table;
 use crate::row_state::StateSql;

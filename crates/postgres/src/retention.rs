@@ -15,16 +15,24 @@
 //! for about a second, and is retried in the next round if the table is busy. The relay need not own the table, because
 //! it calls functions in the schema `walpost` that run as the owner.
 
-pub(crate) mod attachments;
+#[doc(hidden)]
+pub mod attachments;
 pub mod coverage;
-pub(crate) mod dormant;
-pub(crate) mod leaves;
-pub(crate) mod other_relays;
+#[doc(hidden)]
+pub mod dormant;
+#[doc(hidden)]
+pub mod leaves;
+#[doc(hidden)]
+pub mod other_relays;
 pub mod partitions;
-pub(crate) mod proof;
-pub(crate) mod prune;
-pub(crate) mod range;
-pub(crate) mod side_effects;
+#[doc(hidden)]
+pub mod proof;
+#[doc(hidden)]
+pub mod prune;
+#[doc(hidden)]
+pub mod range;
+#[doc(hidden)]
+pub mod side_effects;
 pub(crate) mod stored_ranges;
 
 pub use prune::{Criteria, Pruner, Removed, Tally};

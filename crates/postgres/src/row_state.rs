@@ -1,6 +1,8 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Builds the SQL expression for what a table shows about the row `o`.
 
-use walpost_core::internal::rows::Reason;
+use walpost_core::rows::Reason;
 
 /// Conditions in order of precedence, each with the reason of the rows that meet it.
 #[derive(Debug, Clone)]

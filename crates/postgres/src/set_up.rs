@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Brings a database into the state that a relay needs, in three steps:
 //!
 //! 1. [`Facts::read`] reads what exists, and decides nothing.
@@ -10,17 +12,17 @@
 //! The order matters. A slot that is older than its publication would decode WAL from a time when the publication did
 //! not exist. So the tables and the publication are committed first, and then the slot is created.
 
-pub(crate) mod access;
-mod apply;
+pub mod access;
+pub mod apply;
 mod batch;
-pub(crate) mod enqueue;
+pub mod enqueue;
 mod facts;
 mod grants;
-mod plan;
+pub mod plan;
 mod polled_table;
 pub(crate) mod released;
-pub(crate) mod removal;
-mod review;
+pub mod removal;
+pub mod review;
 pub mod script;
 pub mod short_migration;
 mod state_columns;

@@ -23,17 +23,24 @@
 //! This module does not check whether rows were deleted. See [`repair`](crate::admin::repair) for that.
 
 pub(crate) mod comparison;
-pub(crate) mod gap;
-pub(crate) mod held;
-pub(crate) mod local_time;
+#[doc(hidden)]
+pub mod fill_scan;
+#[doc(hidden)]
+pub mod held;
+#[doc(hidden)]
+pub mod local_time;
 mod ordered;
-pub(crate) mod preparation;
+#[doc(hidden)]
+pub mod preparation;
 mod reader;
-pub(crate) mod row_reader;
+#[doc(hidden)]
+pub mod row_reader;
 mod rows;
 mod scan;
-pub(crate) mod stored;
-pub(crate) mod writers;
+#[doc(hidden)]
+pub mod stored;
+#[doc(hidden)]
+pub mod writers;
 
 use std::time::Duration;
 

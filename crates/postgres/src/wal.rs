@@ -1,8 +1,11 @@
 //! The replication stream, and the catalog queries that complement it.
 
 pub mod describe;
-pub(crate) mod report;
-pub(crate) mod slot;
+#[doc(hidden)]
+pub mod report;
+#[doc(hidden)]
+pub mod slot;
 pub mod stream;
-pub(crate) mod streaming;
+#[doc(hidden)]
+pub mod streaming;
 pub mod temporary;

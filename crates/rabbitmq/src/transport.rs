@@ -22,7 +22,7 @@ use channels::{Answer, Request};
 use link::Link;
 use options::Options;
 use tokio::sync::Semaphore;
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_core::record::Record;
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Connection, Destination, ErrorKind, Message, Node, Pending, Placeholder, SendError, Values, lock};

@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use link::Link;
 use options::Options;
 use redis::{Cmd, FromRedisValue};
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Connection, Destination, ErrorKind, Message, Node, Pending, Reader, SendError, Values, lock};
 use writer::Writer;

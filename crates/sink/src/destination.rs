@@ -4,7 +4,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use walpost_core::internal::{Diagnostic, Finding, Hint, codes, is_quotable};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::util::quotable::is_quotable;
 
 use crate::{Message, Reader, Requests};
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use sha2::{Digest as _, Sha256};
-use walpost_core::internal::{TYPE_HEADER, unique_id};
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::record::Record;
+use walpost_core::router::own_headers::{TYPE_HEADER, unique_id};
 
 use crate::SendError;
 

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::port::{Delivery, Ticket, Window};
+use walpost_core::problem::Diagnostic;
 use walpost_core::record::Record;
 use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_core::util::options::OptionError;
 use walpost_http::{Dialer, Stream, TlsFiles};
 

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use sha2::{Digest as _, Sha256};
-use walpost_core::internal::TYPE_HEADER;
 use walpost_core::record::Record;
+use walpost_core::router::own_headers::TYPE_HEADER;
 use walpost_core::util::options::OptionError;
 
 use crate::{Key, SendError, ValueType, Values};

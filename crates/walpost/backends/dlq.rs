@@ -4,23 +4,23 @@
 //! the entry, not on whether the current configuration stores references.
 
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding as released;
+use walpost_core::diagnostics::text_finding::TextFinding;
+use walpost_core::dlq::deferral::Deferral;
 use walpost_core::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request, TableNames,
 };
-use walpost_core::internal::Finding;
-use walpost_core::internal::deferral::Deferral;
 use walpost_core::port::DeadLetters;
+use walpost_core::problem::finding::Finding;
 use walpost_core::router::outbox::{self, Outbox, Outboxes};
 #[cfg(feature = "kafka")]
 use walpost_kafka::{DlqCache, DlqError, DlqTopic, ReadError};
 use walpost_postgres::client::error::Class;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq;
+use walpost_postgres::dlq::columns::with_current_columns;
+use walpost_postgres::dlq::fetch::ahead::{WantedRow, forget_read_ahead, read_ahead};
 use walpost_postgres::dlq::{DlqTable, Fetched, RowReader};
-use walpost_postgres::internal::dlq::with_current_columns;
-use walpost_postgres::internal::dlq::{WantedRow, forget_read_ahead, read_ahead};
-use walpost_postgres::internal::dropped::{DroppedRow, Owner};
+use walpost_postgres::own_records::dropped::{DroppedRow, Owner};
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
 use crate::backends::sink::{AnySink, SelectedSink, Transactional};
@@ -229,8 +229,8 @@ impl AnyDlq {
     }
 
     /// Returns the problems with the DLQ topic. The database preflight checks the DLQ table.
-    pub async fn check(&self) -> Vec<released::Finding> {
-        walpost_core::internal::released(self.findings().await)
+    pub async fn check(&self) -> Vec<TextFinding> {
+        walpost_core::problem::finding::released(self.findings().await)
     }
 
     /// Like [`check`](Self::check), with typed findings.
@@ -239,7 +239,7 @@ impl AnyDlq {
         match &self.store {
             Store::Table(_) => Vec::new(),
             #[cfg(feature = "kafka")]
-            Store::Topic(topic) => walpost_kafka::internal::dlq_topic_findings(topic).await,
+            Store::Topic(topic) => walpost_kafka::dlq::dlq_topic_findings(topic).await,
         }
     }
 

@@ -3,35 +3,36 @@
 use std::time::Duration;
 
 use tokio::sync::OnceCell;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Finding, codes};
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::finding::Finding;
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
-use walpost_events::internal::Matches;
+use walpost_events::redact::matches::Matches;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::failover::{self, Failover};
 use walpost_postgres::admin::inspect::{self, Inspection, Publication};
+use walpost_postgres::admin::sessions::{self, Observer};
 use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::dlq::{WaitingRows, waiting_rows};
-use walpost_postgres::internal::sessions::{self, Observer};
-use walpost_postgres::internal::setup::Caller;
+use walpost_postgres::dlq::deferred::{WaitingRows, waiting_rows};
 use walpost_postgres::poll::{PolledTable, Summary};
+use walpost_postgres::set_up::Caller;
 
 use super::User;
 use super::dlq::DlqStatus;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::{checkpoint, factory};
 use crate::config::Settings;
-use crate::operations::gap::unfinished::start_state;
-use crate::operations::patterns;
-use crate::operations::polled::{Inspected, Polled};
+use crate::operations::checking::trial::Trial;
+use crate::operations::recovering::lost_slot::unfinished::start_state;
 use crate::operations::rows::coverage;
 use crate::operations::rows::lineage::Lineage;
-use crate::operations::trial::Trial;
-use crate::operations::wanted::Extras;
+use crate::operations::setting_up::patterns;
+use crate::operations::setting_up::polled::{Inspected, Polled};
+use crate::operations::setting_up::wanted::Extras;
 
 /// How long a statement of `status`, `check` or the running relay waits for a lock. The statements behind it wait too.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(100);

@@ -1,13 +1,15 @@
 //! Reports the events that a routine change has deferred, or would skip, in WAL mode.
 
 use indicatif::HumanDuration;
-use walpost_core::internal::{Finding, Hint, codes};
-use walpost_postgres::internal::dlq::WaitingRows;
-use walpost_postgres::internal::history;
-use walpost_postgres::internal::objects::RelayTable;
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_postgres::dlq::deferred::WaitingRows;
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::history;
 
 use super::{Checked, Context};
-use crate::operations::added_outboxes;
+use crate::operations::reconfiguring::added_outboxes;
 use crate::output::counted;
 use crate::telemetry::closed_route;
 

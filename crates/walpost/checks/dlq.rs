@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::dlq::Inventory;
 use walpost_core::dlq::admin::{Filter, State};
-use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::port::DeadLetters as _;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::Error;
@@ -18,7 +20,7 @@ use crate::backends::dlq::{self, AnyDlq};
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
-use crate::operations::orphaned_dlq;
+use crate::operations::reconfiguring::orphaned_dlq;
 use crate::output::counted;
 
 /// How long to wait for the brokers.

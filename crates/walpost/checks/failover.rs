@@ -2,18 +2,22 @@
 
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::fill::{self, CommitTimes, Effect, Facts, TableFacts};
-use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::fill::{self, CommitTimes, Effect, Facts, TableFacts};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::standby::{self, AbsentStandby, Server, SlotCopy};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::objects::RelayTable;
-use walpost_postgres::internal::standby::{self, AbsentStandby, Server, SlotCopy};
+use walpost_postgres::objects::RelayTable;
 
 use super::{Checked, Context};
 use crate::hint::command;
-use crate::operations::gap::facts::{self, OutboxAnalysis};
-use crate::operations::gap::unfinished;
+use crate::operations::recovering::lost_slot::facts::{self, OutboxAnalysis};
+use crate::operations::recovering::lost_slot::unfinished;
 use crate::operations::rows::{coverage, origin};
 
 /// The most causes that a note lists, because each tenant can add the same one.

@@ -1,18 +1,21 @@
 //! Reports the rows that may have missed the stream, and a slot that cannot be read past a dropped publication.
 
-use walpost_core::internal::continuity::{Event, Notice, OpenGap};
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::continuity::{Occasion, OpenGap, PlanNotice};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair::{self, TracksCommits};
-use walpost_postgres::internal::checks::precedes_publication;
+use walpost_postgres::wal::temporary::unreadable::precedes_publication;
 
 use super::{Checked, Context, User};
 use crate::config::Settings;
-use crate::operations::continuity::report::{self, Circumstances, SlotCondition};
-use crate::operations::continuity::{self, Continuity, closing};
+use crate::operations::reconfiguring::added_outboxes;
+use crate::operations::recovering::backfill;
+use crate::operations::recovering::continuity::report::{self, Circumstances, SlotCondition};
+use crate::operations::recovering::continuity::{self, Continuity, closing};
 use crate::operations::rows::tables::time_column;
-use crate::operations::{added_outboxes, backfill};
 
 pub(crate) async fn skipped_rows(context: &Context) -> Checked {
     let settings = &context.configured;
@@ -26,7 +29,7 @@ pub(crate) async fn skipped_rows(context: &Context) -> Checked {
         }
     }
     let is_watched = continuity::is_watched(sql, settings).await?;
-    let planned = Continuity::new(sql, settings).preview(Event::Inspection { is_watched }).await?;
+    let planned = Continuity::new(sql, settings).preview(Occasion::Inspection { is_watched }).await?;
     for open in &planned.plan.gaps {
         if has_other_report(context, open).await? {
             continue;
@@ -43,7 +46,7 @@ pub(crate) async fn skipped_rows(context: &Context) -> Checked {
     }
     let mut foreseen = planned.plan.notices.clone();
     foreseen.retain(|notice| {
-        matches!(notice, Notice::Adopted { table, .. } if planned.plan.gaps.iter().all(|open| open.table != *table))
+        matches!(notice, PlanNotice::Adopted { table, .. } if planned.plan.gaps.iter().all(|open| open.table != *table))
     });
     // Only the checkpoint shows whether the relay has taken over already.
     if !foreseen.is_empty() && context.position().await?.stored.is_ok() {

@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::internal::{Finding, Hint, Severity, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::blockers::{self, Blocked, Blocker};
 use walpost_postgres::admin::inspect::describe_processes;
-use walpost_postgres::internal::sessions::{self, Blocked, Blocker};
+use walpost_postgres::admin::sessions;
 
 use super::{Checked, Context, User};
 use crate::config::settings::Store;
@@ -54,7 +58,7 @@ pub(crate) async fn unfinished(context: &Context, severity: Severity) -> Finding
 async fn blockers(context: &Context) -> Result<Vec<Blocker>, PostgresError> {
     let tables = Vec::from_iter(context.expanded().await?.outboxes().iter().map(|outbox| &outbox.table));
     let blocked = if context.configured.is_polling() { Blocked::Writes } else { Blocked::Reads };
-    sessions::blockers(context.sql().await?, &tables, blocked).await
+    blockers::blockers(context.sql().await?, &tables, blocked).await
 }
 
 fn lock_finding(severity: Severity, blocker: &Blocker, effect: &str) -> Finding {

@@ -1,8 +1,8 @@
 //! Says what `status` could not see with a role other than the relay's.
 
-use walpost_core::internal::Finding;
-use walpost_core::internal::codes::{self, Code};
-use walpost_postgres::internal::sessions::Observer;
+use walpost_core::codes::{self, Code};
+use walpost_core::problem::finding::Finding;
+use walpost_postgres::admin::sessions::Observer;
 
 use crate::config::Settings;
 

@@ -3,23 +3,27 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use walpost_core::codes;
 use walpost_core::delivery::throttle::RateLimit;
-use walpost_core::internal::{Finding, Hint, Severity, codes};
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::poll::BUCKETS;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::SlotState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::sql;
-use walpost_postgres::poll::PolledTable;
-use walpost_postgres::poll::internal::{self, StuckRow, records_settings, stuck_row};
+use walpost_postgres::poll::join::records_settings;
+use walpost_postgres::poll::progress::{StuckRow, stuck_row};
+use walpost_postgres::poll::{PolledTable, hazards, removals};
 
 use super::{Checked, Context, User};
-use crate::operations::observed::{self, Counters};
-use crate::operations::polled::{self, Polled};
-use crate::operations::profile::Profile;
-use crate::operations::schema_check::local_time;
-use crate::operations::trial::statuses;
+use crate::operations::checking::schema_check::local_time;
+use crate::operations::checking::trial::statuses;
+use crate::operations::reconfiguring::observed::{self, Counters};
+use crate::operations::reconfiguring::profile::Profile;
+use crate::operations::setting_up::polled::{self, Polled};
 use crate::report::Events;
 use crate::telemetry::closed_route;
 use crate::telemetry::guard::Assessment;
@@ -56,7 +60,7 @@ pub(super) async fn dead_rows(context: &Context) -> Checked {
 
 pub(super) async fn hazards(context: &Context) -> Checked {
     let Some(table) = context.table().await? else { return Ok(Vec::new()) };
-    internal::hazards(context.sql().await?, &table).await
+    hazards::hazards(context.sql().await?, &table).await
 }
 
 /// Compares the configuration with that of the running instances.
@@ -106,12 +110,12 @@ pub(super) async fn deleted_rows(context: &Context) -> Checked {
     let polled = context.polled()?;
     let Some(table) = context.table().await? else { return Ok(Vec::new()) };
     let sql = context.sql().await?;
-    let recorded = internal::recorded_removals(sql, &table).await?;
+    let recorded = removals::recorded_removals(sql, &table).await?;
     if context.user == User::Wait {
         // A test suite that empties the table between its cases must keep passing.
         return Ok(Vec::from_iter(recorded.map(|finding| Finding { severity: Severity::Warning, ..finding })));
     }
-    if recorded.is_some() || polled.options.deletes || internal::records_removals(sql, &table).await? {
+    if recorded.is_some() || polled.options.deletes || removals::records_removals(sql, &table).await? {
         return Ok(Vec::from_iter(recorded));
     }
     let deadline = Instant::now() + STATISTICS_DELAY;

@@ -1,13 +1,16 @@
 //! Checks what the relay stores beside its position, and compares the configuration with it.
 
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::internal::objects::{Object, RelayTable};
-use walpost_postgres::internal::setup::{ambiguous_enqueue, broken_enqueue};
+use walpost_postgres::objects::{Object, RelayTable};
+use walpost_postgres::set_up::enqueue::installed::ambiguous_enqueue;
+use walpost_postgres::set_up::enqueue::stale::broken_enqueue;
 
 use super::{Checked, Context};
-use crate::operations::profile::Profile;
+use crate::operations::reconfiguring::profile::Profile;
+use crate::operations::reconfiguring::{destination, switch};
+use crate::operations::recovering::backfill;
 use crate::operations::rows::origin;
-use crate::operations::{backfill, destination, support, switch, wanted};
+use crate::operations::setting_up::{support, wanted};
 
 pub(super) async fn tables(context: &Context) -> Checked {
     if !is_set_up(context).await? {

@@ -1,21 +1,26 @@
 //! Checks the rows of the outboxes: whether they can be published, and whether a filter treats them as intended.
 
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::dlq::OnBadRow;
-use walpost_core::internal::fill::Deleted;
-use walpost_core::internal::{Finding, Hint, Severity, codes};
+use walpost_core::fill::Deleted;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::admin::repair;
-use walpost_postgres::internal::checks::{roles_with_asynchronous_commits, table_costs};
-use walpost_postgres::internal::json_fields::column_path;
-use walpost_postgres::internal::sample::ValueSearch;
-use walpost_postgres::internal::table_shape;
+use walpost_postgres::admin::table_costs::table_costs;
+use walpost_postgres::admin::writers::roles_with_asynchronous_commits;
+use walpost_postgres::json_fields::column_path;
+use walpost_postgres::sample::ValueSearch;
 
 use super::{Checked, Context, User, is_error};
-use crate::operations::profile::Profile;
+use crate::operations::checking::trial::shown_values;
+use crate::operations::checking::{redactions, reused_ids, updates};
+use crate::operations::reconfiguring::profile::Profile;
+use crate::operations::reconfiguring::switch;
 use crate::operations::rows::changes::Changes;
 use crate::operations::rows::tables::{self, time_column};
-use crate::operations::trial::shown_values;
-use crate::operations::{redactions, reused_ids, switch, updates};
 
 /// Routes the newest rows. For `status`, rows that would fail count once several have become dead letters.
 pub(super) async fn trial(context: &Context) -> Checked {

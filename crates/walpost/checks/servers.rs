@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::internal::codes::Code;
-use walpost_core::internal::{Finding, codes, leading_code};
-use walpost_postgres::internal::checks::denied_functions;
+use walpost_core::codes;
+use walpost_core::codes::Code;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::text::leading_code;
+use walpost_postgres::admin::functions::denied_functions;
 
 use super::{Checked, Context, User};
 #[cfg(feature = "kafka")]
@@ -12,8 +14,9 @@ use crate::backends::{checkpoint::AnyStore, dlq::AnyDlq, factory};
 use crate::config::settings::SinkSettings;
 #[cfg(feature = "kafka")]
 use crate::config::settings::Store;
-use crate::operations::endpoint::{self, Readiness};
-use crate::operations::{observed, sink_check, trial};
+use crate::operations::checking::{sink_check, trial};
+use crate::operations::monitoring::endpoint::{self, Readiness};
+use crate::operations::reconfiguring::observed;
 use crate::registry::{FetchError, PLACEHOLDER_SUBJECT};
 
 /// The SQLSTATE `too_many_connections`.
@@ -73,7 +76,7 @@ pub(super) async fn broker_login(context: &Context) -> Checked {
         }
         SinkSettings::Stdout | SinkSettings::Null => Ok(()),
         #[cfg(feature = "kafka")]
-        SinkSettings::Kafka(kafka) => walpost_kafka::internal::log_in(kafka).await,
+        SinkSettings::Kafka(kafka) => walpost_kafka::check::log_in(kafka).await,
         #[cfg(not(feature = "kafka"))]
         SinkSettings::Kafka(never) => match *never {},
     };
@@ -100,7 +103,7 @@ pub(super) async fn destination(context: &Context) -> Checked {
         SinkSettings::Stdout | SinkSettings::Null => Vec::new(),
         #[cfg(feature = "kafka")]
         SinkSettings::Kafka(kafka) => {
-            let mut findings = walpost_kafka::internal::findings(kafka, &topics).await;
+            let mut findings = walpost_kafka::check::findings(kafka, &topics).await;
             findings.extend(own_topics(context).await);
             findings
         }
@@ -119,7 +122,7 @@ async fn own_topics(context: &Context) -> Vec<Finding> {
     let settings = &context.configured;
     let mut findings = Vec::new();
     if let AnyStore::Kafka(topic) = factory::store(settings) {
-        findings.extend(walpost_kafka::internal::checkpoint_topic_findings(&topic).await);
+        findings.extend(walpost_kafka::checkpoint::checkpoint_topic_findings(&topic).await);
     }
     if settings.dead_letter().is_used() {
         findings.extend(AnyDlq::new(settings).findings().await);
@@ -144,11 +147,11 @@ pub(super) async fn transactions(context: &Context) -> Checked {
         let mut topics = vec![context.configured.checkpoint().topic().to_owned()];
         topics.extend(context.trial.get().and_then(|trial| trial.topics.first()).cloned());
         let severity = if context.user == User::Check {
-            walpost_core::internal::Severity::Error
+            walpost_core::diagnostics::finding::Severity::Error
         } else {
-            walpost_core::internal::Severity::Warning
+            walpost_core::diagnostics::finding::Severity::Warning
         };
-        let finding = walpost_kafka::internal::too_old_for_transactions(kafka, &topics).await;
+        let finding = walpost_kafka::client::release::too_old_for_transactions(kafka, &topics).await;
         return Ok(Vec::from_iter(finding.map(|finding| Finding { severity, ..finding })));
     }
     Ok(Vec::new())

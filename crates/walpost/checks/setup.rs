@@ -1,17 +1,19 @@
 //! Checks what `init` creates, and who can use it.
 
-use walpost_core::internal::codes::Code;
-use walpost_core::internal::{Finding, Severity};
+use walpost_core::codes::Code;
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::finding::Finding;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::internal::objects::Object;
-use walpost_postgres::internal::setup::{self, Action, Caller, Facts, Step};
+use walpost_postgres::objects::Object;
+use walpost_postgres::set_up::access::{self, foreign_code, web_roles};
+use walpost_postgres::set_up::{self, Action, Caller, Facts, Step};
 
 use super::{Checked, Context, User};
-use crate::operations::marker_indexes;
-use crate::operations::wanted::{self, Extras};
+use crate::operations::checking::marker_indexes;
+use crate::operations::setting_up::wanted::{self, Extras};
 
 /// Warns about the roles that can read the dead letters of an outbox, but not the outbox.
 pub(crate) async fn exposed_dead_letters(context: &Context) -> Checked {
@@ -20,19 +22,19 @@ pub(crate) async fn exposed_dead_letters(context: &Context) -> Checked {
     }
     let outboxes = context.expanded().await?.outboxes();
     let tables: Vec<TableName> = outboxes.iter().map(|outbox| outbox.table.clone()).collect();
-    setup::exposed_dead_letters(context.sql().await?, &tables).await
+    access::exposed_dead_letters(context.sql().await?, &tables).await
 }
 
 /// Warns about each outbox that Supabase's web API shows. A first `init` refuses it instead.
 pub(crate) async fn exposed_outboxes(context: &Context) -> Checked {
     let outboxes = context.expanded().await?.outboxes();
     let tables: Vec<TableName> = outboxes.iter().map(|outbox| outbox.table.clone()).collect();
-    setup::exposed_to_web(context.sql().await?, &tables, Severity::Warning).await
+    web_roles::exposed_to_web(context.sql().await?, &tables, Severity::Warning).await
 }
 
 /// Warns a relay that connects as an administrator, for which `init` would refuse.
 pub(super) async fn foreign_code(context: &Context) -> Checked {
-    Ok(Vec::from_iter(setup::foreign_code(context.sql().await?, Severity::Warning).await?))
+    Ok(Vec::from_iter(foreign_code::foreign_code(context.sql().await?, Severity::Warning).await?))
 }
 
 /// Reports the indexes that reject the application's inserts. The relay can still publish, so it only warns.
@@ -49,7 +51,7 @@ pub(super) async fn merge_missing(context: &Context, findings: &mut Vec<Finding>
     }
     let extras = Extras { with_outbox: true, ..Extras::default() };
     let wanted = wanted::of(&context.configured, Caller::Check, &extras);
-    let mut missing = setup::plan(&wanted, &Facts::read(context.sql().await?, &wanted).await?).steps;
+    let mut missing = set_up::plan(&wanted, &Facts::read(context.sql().await?, &wanted).await?).steps;
     missing.retain(|step| step.action == Action::Create && step.is_required);
     // The hints for an outbox and for a publication can suggest a similar name.
     missing.sort_by_key(|step| matches!(step.object, Object::Table(_)));

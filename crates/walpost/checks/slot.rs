@@ -1,18 +1,20 @@
 //! Checks the slot and the checkpoint.
 
 use indicatif::HumanBytes;
-use walpost_core::internal::Severity;
-use walpost_core::internal::recovery::Recovery;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::wal::recovery::Recovery;
 use walpost_core::wal::startup::StartState;
+use walpost_postgres::admin::checks;
 use walpost_postgres::admin::inspect::Role;
-use walpost_postgres::internal::checks::two_phase_finding;
-use walpost_postgres::internal::preflight;
+use walpost_postgres::wal::slot::two_phase_finding;
 
 use super::{Checked, Context};
 use crate::config::settings::Store;
-use crate::operations::gap::unfinished;
-use crate::operations::support;
+use crate::operations::recovering::lost_slot::unfinished;
+use crate::operations::setting_up::support;
 use crate::telemetry::guard::Assessment;
 
 /// It is an error if less than 1/`SAFE_SHARE` of `max_slot_wal_keep_size` remains. The warning comes at half.
@@ -53,7 +55,7 @@ pub(super) async fn start(context: &Context) -> Checked {
     }
     let mut remedy = hint_of(state);
     if inspection.slot.is_none() {
-        remedy = preflight::meant_or(source.slot().as_str(), &inspection.slot_names, "source.slot", remedy);
+        remedy = checks::meant_or(source.slot().as_str(), &inspection.slot_names, "source.slot", remedy);
     }
     Ok(vec![refusal(state, remedy)])
 }

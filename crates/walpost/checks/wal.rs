@@ -1,18 +1,23 @@
 //! Checks the server, the publications and the outbox tables of WAL mode.
 
-use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::{Finding, Hint, Severity};
+use walpost_core::codes::{self, Code};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_postgres::admin::repair::{self, TracksCommits};
-use walpost_postgres::admin::{inspect, patroni};
-use walpost_postgres::internal::preflight;
+use walpost_postgres::admin::{checks, inspect, patroni};
 
 use super::{Checked, Context, User, is_error};
 use crate::backends::factory;
+use crate::operations::checking::schema_check;
+use crate::operations::prune;
+use crate::operations::reconfiguring::added_outboxes;
+use crate::operations::recovering::backfill;
 use crate::operations::rows::changes;
 use crate::operations::rows::coverage;
 use crate::operations::rows::tables::time_column;
-use crate::operations::{added_outboxes, backfill, patterns, prune, schema_check};
+use crate::operations::setting_up::patterns;
 
 /// The preflight errors about what the relay stores, which stop its first stream.
 const STORAGE_ERRORS: [Code; 5] = [
@@ -28,13 +33,13 @@ pub(super) async fn bypasses(context: &Context) -> Checked {
     let subject = factory::subject(context.expanded().await?);
     let paths = inspect::insert_paths(context.sql().await?, &subject.outboxes).await?;
     let publications = coverage::publications_on(context.sql().await?, &subject.publications, &paths).await?;
-    let bypasses = preflight::bypasses(&paths, &publications);
+    let bypasses = checks::bypasses(&paths, &publications);
     // The preflight names all inheriting tables in one warning.
     Ok(bypasses.into_iter().filter(|bypass| bypass.code != codes::OUTBOX_INHERITANCE_CHILD).collect())
 }
 
 /// Reports the first outbox that is not published, with the fill that then becomes necessary.
-pub(super) async fn publication_gap(context: &Context) -> Checked {
+pub(super) async fn unpublished_outbox(context: &Context) -> Checked {
     let subject = factory::subject(&context.configured);
     let missing = inspect::missing_tables(context.sql().await?, &subject.outboxes).await?;
     let mut is_prepared = added_outboxes::awaited(context.sql().await?, &context.configured).await?.is_empty();
@@ -42,7 +47,7 @@ pub(super) async fn publication_gap(context: &Context) -> Checked {
         let position = context.position().await?;
         is_prepared &= position.usage.slot.is_some() || matches!(position.stored, Ok(Some(_)));
     }
-    let check = if is_prepared { preflight::gap } else { preflight::unprepared };
+    let check = if is_prepared { checks::unpublished_outbox } else { checks::unprepared };
     Ok(Vec::from_iter(check(context.publications().await?, &missing, &subject)))
 }
 
@@ -55,7 +60,7 @@ pub(super) async fn pattern_tables(context: &Context) -> Checked {
 }
 
 async fn preflight(context: &Context, is_wanted: impl Fn(&Finding) -> bool) -> Checked {
-    let mut findings = preflight::findings(context.inspection().await?, &factory::subject(context.expanded().await?));
+    let mut findings = checks::findings(context.inspection().await?, &factory::subject(context.expanded().await?));
     findings.retain(is_wanted);
     Ok(findings)
 }
@@ -69,7 +74,7 @@ pub(super) async fn dead_letter_access(context: &Context) -> Checked {
 }
 
 pub(super) async fn row_filters(context: &Context) -> Checked {
-    Ok(preflight::filters(context.publications().await?, &factory::subject(&context.configured)))
+    Ok(checks::filters(context.publications().await?, &factory::subject(&context.configured)))
 }
 
 pub(super) async fn preflight_advice(context: &Context) -> Checked {
@@ -103,16 +108,16 @@ pub(super) async fn schemas(context: &Context) -> Checked {
 pub(super) async fn standbys(context: &Context) -> Checked {
     let sql = context.sql().await?;
     let source = context.configured.source();
-    let mut findings = preflight::failover(context.failover().await?, source.is_for_standbys());
+    let mut findings = checks::failover(context.failover().await?, source.is_for_standbys());
     if source.fills_lost_slot() {
         for note in findings.iter_mut().filter(|finding| finding.code == codes::SLOT_NOT_ON_STANDBYS) {
             let keep = Hint::new("to keep the slot instead, set source.failover = true and run: ").walpost("init");
             note.hint = Hint::new("the relay then fills the gap by itself").also(keep);
         }
     }
-    findings.extend(preflight::synchronous_name(sql).await?);
+    findings.extend(checks::synchronous_name(sql).await?);
     if patroni::is_present(sql).await? {
-        findings.push(preflight::patroni(source.slot()));
+        findings.push(checks::patroni(source.slot()));
     }
     Ok(findings)
 }

@@ -1,6 +1,6 @@
 //! Renders `docs/codes.md` from the table of codes.
 
-use walpost_core::internal::codes::{Nature, SECTIONS};
+use walpost_core::codes::{Nature, SECTIONS};
 
 const HEADER: &str = "\
 # Error and log codes

@@ -9,7 +9,7 @@ use super::events::topic;
 use super::{ConfigFile, duration, time};
 use crate::commands;
 use crate::compare::{Ignored, Kind, Part};
-use crate::operations::reconcile::Gaps;
+use crate::operations::recovering::reconcile::Gaps;
 
 #[derive(Debug, Args)]
 struct Comparison {

@@ -3,7 +3,8 @@
 //! An empty variable counts as unset, so `WALPOST_SOURCE__URL=$COPY_URL` with a mistyped name would select the file's
 //! database, which may be production's.
 
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
 
 use super::{Checkpoint, Command, dlq, import};
 use crate::config::{self, Process};

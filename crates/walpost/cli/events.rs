@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use walpost_core::internal::topic_name;
 use walpost_core::time::Timestamp;
+use walpost_core::util::topic_name;
 
 use super::{ConfigFile, time};
 use crate::commands;
-use crate::operations::selection::Selection;
+use crate::operations::reading::selection::Selection;
 
 const MAX_NOTE_CHARACTERS: usize = 1000;
 

@@ -4,13 +4,16 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::time::Duration;
 
-use walpost_core::internal::{Diagnostic, Finding, codes, leading_code};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::text::leading_code;
 
 use super::ConfigFile;
 use crate::commands::Outcome;
 use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
-use crate::operations::trial;
+use crate::operations::checking::trial;
 use crate::output::{self, Problem};
 use crate::runtime::signals::within_deadline;
 use crate::telemetry::{findings, lock_wait, log};
@@ -125,10 +128,10 @@ fn refuses_every_event(settings: &Settings, path: &Path) -> bool {
 }
 
 /// Logs a warning about the configuration, and returns the note that the relay shows for it.
-fn log_warning(path: &Path, warning: &config::Finding) -> Finding {
+fn log_warning(path: &Path, warning: &config::finding::KeyFinding) -> Finding {
     let (code, reason) = leading_code(&warning.reason);
     let code = code.unwrap_or(codes::CONFIG_WARNING);
-    let uncoded = config::Finding { reason: reason.to_owned(), ..warning.clone() };
+    let uncoded = config::finding::KeyFinding { reason: reason.to_owned(), ..warning.clone() };
     tracing::warn!(code = code.name(), config = %label(path), "{uncoded}");
     Finding::note(code, &warning.key, reason, "")
 }

@@ -9,7 +9,7 @@ use super::events::Note;
 use super::{ConfigFile, duration, time, with_options};
 use crate::commands;
 use crate::exit::Exit;
-use crate::operations::destination;
+use crate::operations::reconfiguring::destination;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

@@ -1,11 +1,11 @@
 //! The arguments of `init` and `config sql`.
 
 use clap::Args;
-use walpost_postgres::internal::continuity::PublicationChange;
+use walpost_postgres::admin::publication_change::PublicationChange;
 
 use super::{ConfigFile, dlq};
 use crate::commands::Migration;
-use crate::operations::wanted::Extras;
+use crate::operations::setting_up::wanted::Extras;
 use crate::{commands, config};
 
 #[derive(Debug, Args)]

@@ -1,8 +1,8 @@
 //! `walpost check`: reports every problem that would stop the relay from running, without changing anything.
 
+use walpost_core::codes::{self, Code};
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::Finding;
-use walpost_core::internal::codes::{self, Code};
+use walpost_core::problem::finding::Finding;
 
 use super::{Outcome, counted};
 use crate::checks::{self, Context, Server, User};

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use walpost_core::internal::Hint;
 use walpost_core::position::Checkpoint as Stored;
+use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::inspect;
@@ -70,7 +70,7 @@ impl Target {
 /// # Errors
 /// A checkpoint store or the database is unreachable or rejects the request.
 pub async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
-    crate::operations::polled::require_wal(&settings, "walpost checkpoint")?;
+    crate::operations::setting_up::polled::require_wal(&settings, "walpost checkpoint")?;
     match action {
         Checkpoint::Show => show(&settings).await,
         Checkpoint::AdoptSlot => adopt_slot(&settings).await,

@@ -22,13 +22,14 @@ mod status;
 mod topic;
 mod url;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_postgres::ConnectionSettings;
-use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::{discovery, inspect};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::discovery;
 
 use self::draft::Draft;
 use self::facts::Facts;
@@ -37,9 +38,9 @@ use self::library::Library;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::{self, Process};
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::checking::trial;
 use crate::operations::error::SetupError;
-use crate::operations::support;
-use crate::operations::trial;
+use crate::operations::setting_up::support;
 use crate::output;
 
 /// The options of `walpost config new`.

@@ -1,12 +1,14 @@
 //! `walpost config sql`: prints the setup as one migration.
 
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
-use walpost_postgres::internal::setup::{self, Caller, Facts, Wanted, script, short_migration};
+use walpost_postgres::set_up::{self, Caller, Facts, Wanted, script, short_migration};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::operations::wanted::{self, Extras};
+use crate::operations::setting_up::wanted::{self, Extras};
 use crate::output;
 
 /// Which migration to print.
@@ -44,7 +46,7 @@ pub(crate) fn config_sql(settings: &Settings, extras: &Extras, migration: Migrat
 }
 
 fn long(settings: &Settings, wanted: &Wanted) -> Result<String, CommandError> {
-    let plan = setup::plan(wanted, &Facts::of_any_database(wanted));
+    let plan = set_up::plan(wanted, &Facts::of_any_database(wanted));
     if let Some(error) = plan.errors().next() {
         return Err(CommandError::refusal(error));
     }

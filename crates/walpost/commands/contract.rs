@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use serde::Serialize;
+use walpost_core::codes;
 use walpost_core::diagnostics::code;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::problem::Diagnostic;
 use walpost_events::contract::{Contracts, Files, Problem, SAMPLES};
 
 use super::dlq::printable;

@@ -18,9 +18,9 @@ use std::io::IsTerminal as _;
 pub(super) use json::line as json_line;
 pub(super) use show::text_or_hex;
 pub(super) use table::{age, printable, printable_line};
-use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Mark, Selection, State, TimeBound, Unreadable};
-use walpost_core::internal::{Hint, deferral};
+use walpost_core::dlq::{DeadLetter, deferral};
+use walpost_core::problem::hint::Hint;
 use walpost_postgres::dlq::RowReader;
 
 use super::Outcome;
@@ -29,9 +29,9 @@ use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::hint::command;
-use crate::operations::added_outboxes;
 use crate::operations::history::{Audit, operator_name};
-use crate::operations::polled::Polled;
+use crate::operations::reconfiguring::added_outboxes;
+use crate::operations::setting_up::polled::Polled;
 use crate::{output, progress};
 
 /// The maximum number of keys that a preview lists.

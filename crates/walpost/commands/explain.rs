@@ -12,32 +12,38 @@ use answer::Answer;
 use queue::{Entry, Queue};
 use resends::Resends;
 use search::{Search, note_scans};
+use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::internal::rows::{Reason, State};
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::pgoutput::Message;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::rows::{Reason, State};
 use walpost_core::time::Timestamp;
 use walpost_core::wal::preview::Preview;
+use walpost_postgres::client::long_reads::mark;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::long_reads::mark;
-use walpost_postgres::internal::retention::Confirmed;
-use walpost_postgres::internal::stored::{RowQuery, RowReader, StoredRow};
+use walpost_postgres::retention::proof::Confirmed;
+use walpost_postgres::snapshot::row_reader::RowReader;
+use walpost_postgres::snapshot::stored::{RowQuery, StoredRow};
 
 use crate::compare::label;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::{command, quoted};
 use crate::operations::error::SetupError;
-use crate::operations::polled::require_setup;
+use crate::operations::monitoring::slot_copy;
+use crate::operations::reading::{preview, selection};
+use crate::operations::reconfiguring::{destination, orphaned_dlq};
+use crate::operations::recovering::backfill;
 use crate::operations::rows::dead_letters::may_be_of;
 use crate::operations::rows::state::{Evidence, States, TableStates};
 use crate::operations::rows::tables::{self, Readable};
 use crate::operations::rows::{discarded, order};
-use crate::operations::{
-    backfill, destination, history, long_reads, orphaned_dlq, patterns, preview, selection, slot_copy,
-};
+use crate::operations::setting_up::patterns;
+use crate::operations::setting_up::polled::require_setup;
+use crate::operations::{history, long_reads};
 use crate::{output, progress};
 
 const DELETE_DOES_NOT_WITHDRAW: &str =

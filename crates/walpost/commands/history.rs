@@ -1,9 +1,10 @@
 //! `walpost history`: lists the audit trail.
 
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::inspect;
-use walpost_postgres::internal::history::{self, Entry};
+use walpost_postgres::own_records::history::{self, Entry};
 
 use super::counted;
 use super::dlq::printable;
@@ -11,7 +12,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
 use crate::operations::history::connect;
-use crate::operations::support;
+use crate::operations::setting_up::support;
 
 /// The options of `walpost history`.
 #[derive(Debug)]

@@ -113,7 +113,7 @@ async fn import_position(imported: &Imported, into: Option<Settings>, position: 
         Some(settings) => settings,
         None => generated_settings(imported)?,
     };
-    crate::operations::polled::require_wal(&settings, "importing a position")?;
+    crate::operations::setting_up::polled::require_wal(&settings, "importing a position")?;
     if !settings.backfills().is_empty() {
         let message = "[import_position_refused] cannot take over the connector's position: a backfill would publish \
                        the connector's events again; remove [outbox.backfill] from the configuration";

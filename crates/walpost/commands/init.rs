@@ -5,10 +5,12 @@ pub(super) mod publication;
 pub(super) mod records;
 mod summary;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::{Hint, codes};
-use walpost_postgres::internal::sessions::on_standby;
-use walpost_postgres::internal::setup::{self, Access, Caller, Difference, script};
+use walpost_core::problem::hint::Hint;
+use walpost_postgres::admin::sessions::on_standby;
+use walpost_postgres::set_up::access::Access;
+use walpost_postgres::set_up::{Caller, Difference, Plan, script};
 
 use self::summary::Summary;
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -17,9 +19,11 @@ use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
 use crate::operations::error::SetupError;
 use crate::operations::long_reads;
-use crate::operations::polled::{Polled, refuse_errors};
-use crate::operations::setup::{Preparation, create_dlq_topic, needs_repair, older_rows, refuse_foreign_code};
-use crate::operations::wanted::Extras;
+use crate::operations::setting_up::polled::{Polled, refuse_errors};
+use crate::operations::setting_up::setup::{
+    Preparation, create_dlq_topic, needs_repair, older_rows, refuse_foreign_code,
+};
+use crate::operations::setting_up::wanted::Extras;
 use crate::output;
 use crate::report::problems;
 
@@ -111,7 +115,7 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
 }
 
 /// Prints the steps before they run, because creating the slot can wait for a long time.
-fn announce(plan: &setup::Plan) {
+fn announce(plan: &Plan) {
     if plan.is_empty() {
         report!("the database is already set up");
     }

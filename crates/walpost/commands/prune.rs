@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use walpost_core::internal::Hint;
-use walpost_core::internal::rows::Reason;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
+use walpost_core::rows::Reason;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
+use walpost_postgres::client::long_reads::mark;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::retention::Tally;
 
 use super::counted;
@@ -20,12 +20,15 @@ use crate::output;
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::checking::schema_check::local_time;
+use crate::operations::checking::updates;
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
-use crate::operations::polled::Polled;
+use crate::operations::long_reads;
+use crate::operations::monitoring::slot_copy;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
-use crate::operations::schema_check::local_time;
-use crate::operations::{long_reads, orphaned_dlq, slot_copy, updates};
+use crate::operations::reconfiguring::orphaned_dlq;
+use crate::operations::setting_up::polled::Polled;
 use crate::progress;
 use crate::report::problems;
 

@@ -1,22 +1,22 @@
-//! `walpost reconcile`: prints a [comparison](crate::operations::reconcile), and publishes its missing events.
+//! `walpost reconcile`: prints a [comparison](crate::operations::recovering::reconcile), and publishes its missing events.
 
 mod publish;
 
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use walpost_core::internal::continuity::Notice;
+use walpost_core::continuity::PlanNotice;
 
 use super::counted;
 use crate::compare::Report;
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
-use crate::operations::continuity;
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::long_reads;
-pub(crate) use crate::operations::reconcile::Reconcile;
-use crate::operations::reconcile::{Comparison, Gaps, compare, matching};
+use crate::operations::recovering::continuity;
+pub(crate) use crate::operations::recovering::reconcile::Reconcile;
+use crate::operations::recovering::reconcile::{Comparison, Gaps, compare, matching};
 
 /// Prints the comparison, and publishes the missing events on request.
 pub(crate) async fn reconcile(settings: Settings, options: Reconcile) -> Outcome {
@@ -35,7 +35,7 @@ async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupEr
     let Comparison { sql, matched, gaps, .. } = comparison;
     let notices = gaps.finish(&sql, configured, &matched.checklist.remaining()).await?;
     for notice in &notices {
-        if let Notice::Closed(table) = notice {
+        if let PlanNotice::Closed(table) = notice {
             let audit = Audit::new(configured, options.note.as_deref(), &[]);
             audit.begin("close gap", &table.to_string()).await.finish(0).await;
         }

@@ -6,12 +6,13 @@
 use std::time::Duration;
 
 use walpost_core::dlq::admin::State;
-use walpost_core::internal::Hint;
+use walpost_core::problem::hint::Hint;
+use walpost_postgres::admin::removal::Removal;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::Removal;
-use walpost_postgres::internal::retention::has_live_pollers;
-use walpost_postgres::internal::setup::{Installed, Uninstallation, script};
+use walpost_postgres::retention::other_relays::has_live_pollers;
+use walpost_postgres::set_up::removal::{Installed, Uninstallation};
+use walpost_postgres::set_up::script;
 
 use super::counted;
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -19,13 +20,14 @@ use crate::checks::{self, User};
 use crate::config::Settings;
 use crate::config::settings::Store;
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::operations::delivery::{Unsettled, Watch};
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
-use crate::operations::polled::Polled;
+use crate::operations::monitoring::delivery::{Unsettled, Watch};
+use crate::operations::monitoring::slot_copy;
+use crate::operations::reconfiguring::{added_outboxes, publisher};
 use crate::operations::rows::discarded;
-use crate::operations::setup::refuse_foreign_code;
-use crate::operations::{added_outboxes, publisher, slot_copy};
+use crate::operations::setting_up::polled::Polled;
+use crate::operations::setting_up::setup::refuse_foreign_code;
 use crate::output;
 
 #[derive(Debug, clap::Args)]

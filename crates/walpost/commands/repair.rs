@@ -18,9 +18,10 @@ pub(super) use recreate::adopt_slot;
 use super::Outcome;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::gap::{Diagnosis, Fill};
 use crate::operations::history::Audit;
-use crate::operations::{long_reads, patterns};
+use crate::operations::long_reads;
+use crate::operations::recovering::lost_slot::{Diagnosis, Fill};
+use crate::operations::setting_up::patterns;
 use crate::runtime::fill::RepairLock;
 
 /// The arguments of `walpost repair`.
@@ -58,7 +59,7 @@ pub async fn repair(settings: Settings, request: Repair) -> Outcome {
 /// Like [`repair`], with a note for the audit trail.
 pub(crate) async fn repair_with(settings: Settings, request: Repair, note: Option<String>) -> Outcome {
     let audit = Audit::new(&settings, note.as_deref(), &[]);
-    crate::operations::polled::require_wal(&settings, "walpost repair")?;
+    crate::operations::setting_up::polled::require_wal(&settings, "walpost repair")?;
     long_reads::command(&settings, run(&settings, request, &audit)).await
 }
 

@@ -17,24 +17,28 @@ use collect::{Collector, Tally};
 use request::Progress;
 pub(crate) use request::{Replay, Request};
 
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::{erased, origin};
+use walpost_postgres::own_records::{erased, origin};
 
 use super::counted;
 use super::resend::{Sorted, Spool};
 use crate::config::Settings;
-use crate::operations::continuity::checklist::Checklist;
-use crate::operations::continuity::closing::Closing;
-use crate::operations::continuity::report;
-use crate::operations::slot_copy;
+use crate::operations::monitoring::slot_copy;
+use crate::operations::recovering::continuity::checklist::Checklist;
+use crate::operations::recovering::continuity::closing::Closing;
+use crate::operations::recovering::continuity::report;
 
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
 use crate::operations::history::{Audit, Entry};
-use crate::operations::{long_reads, patterns, selection};
+use crate::operations::long_reads;
+use crate::operations::reading::selection;
+use crate::operations::setting_up::patterns;
 use crate::output;
 
 /// Previews the replay, or runs it if `--yes` was given.

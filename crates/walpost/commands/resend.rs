@@ -9,10 +9,13 @@ use std::time::Duration;
 
 pub(super) use spool::{Position, Sorted, Spool};
 use tokio::time::timeout;
+use walpost_core::codes;
+use walpost_core::delivery::resender::Resender;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::internal::{Diagnostic, Hint, Resender, codes};
 use walpost_core::port::{Sink as _, Window};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::record::Record;
 use walpost_core::util::backoff::Backoff;
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::sync::watch::Sender;
 use tokio::task::{LocalSet, spawn_local};
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::ConnectionSettings;
 
@@ -14,7 +15,7 @@ use super::Outcome;
 use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::polled::{Polled, require_wal};
+use crate::operations::setting_up::polled::{Polled, require_wal};
 use crate::report::Route;
 use crate::runtime::drain::{Drain, until_stalled};
 use crate::runtime::signals::{Stop, start_deadline, within_deadline};
@@ -217,7 +218,7 @@ fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandE
         is_forwarded_from_loopback: settings.is_forwarded_from_loopback,
         is_polling: settings.is_polling(),
         route: Some(Route::of(settings)),
-        dead_letters: Some(crate::operations::dlq_listing::cache(settings)),
+        dead_letters: Some(crate::operations::monitoring::dlq_listing::cache(settings)),
     };
     server::spawn_with(listener, status.clone(), about, probe, options)
         .map_err(|error| CommandError::because(Exit::Unexpected, error))?;

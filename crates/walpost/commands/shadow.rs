@@ -13,10 +13,11 @@ use std::time::Duration;
 use tally::Tally;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, timeout};
-use walpost_core::internal::Hint;
+use walpost_core::problem::hint::Hint;
 use walpost_core::wal::preview::Preview;
 use walpost_kafka::TopicReader;
-use walpost_kafka::internal::{partition_count, partitioner_name};
+use walpost_kafka::producer::partitioner::partitioner_name;
+use walpost_kafka::reader::events::partition_count;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::wal::temporary::TemporarySlot;
@@ -26,7 +27,7 @@ use crate::compare::{self, Ignored};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
-use crate::operations::preview;
+use crate::operations::reading::preview;
 use crate::progress;
 use crate::runtime::signals::Stop;
 
@@ -49,7 +50,7 @@ pub(crate) struct Shadow {
 
 /// Watches both relays' events, and prints the comparison.
 pub(crate) async fn shadow(settings: Settings, options: Shadow) -> Outcome {
-    crate::operations::polled::require_wal(&settings, "walpost shadow")?;
+    crate::operations::setting_up::polled::require_wal(&settings, "walpost shadow")?;
     let tally = LocalSet::new().run_until(watch(&settings, &options)).await?;
     let (events, mut report) = (tally.events(), tally.into_report());
     if events == 0 {

@@ -17,8 +17,10 @@ use std::time::Duration;
 use delivery::Delivery;
 use problems::Problems;
 use tokio::time::{Instant, sleep};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Finding, Severity, codes};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::poll::Summary;
 pub(crate) use watch::watch;
@@ -28,7 +30,7 @@ use crate::checks::dlq::DlqStatus;
 use crate::checks::{self, Context, Position, Server, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::endpoint::{self, Readiness};
+use crate::operations::monitoring::endpoint::{self, Readiness};
 use crate::report::problems::Detail;
 
 /// How long to wait for a lock before it is reported.

@@ -12,21 +12,26 @@ use std::time::Duration;
 use printer::Printer;
 use table::Tables;
 use tokio::time::{Instant, sleep};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::record::Record;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::stored::{Arrivals, Follower};
+use walpost_postgres::poll::arrivals::Arrivals;
+use walpost_postgres::wal::temporary::follower::Follower;
 use walpost_postgres::{Class, Error as PostgresError};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
-use crate::operations::polled::Polled;
-use crate::operations::selection::Selection;
-use crate::operations::{long_reads, patterns, preview};
+use crate::operations::long_reads;
+use crate::operations::reading::preview;
+use crate::operations::reading::selection::Selection;
+use crate::operations::setting_up::patterns;
+use crate::operations::setting_up::polled::Polled;
 use crate::output;
 
 /// The bounds of the pause between two reads.

@@ -3,20 +3,22 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 
 use super::Outcome;
 use crate::checks::{self, Context, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::delivery::{OpenDeadLetters, Unsettled, Watch, no_relay};
-use crate::operations::polled::refuse_errors;
+use crate::operations::monitoring::delivery::{OpenDeadLetters, Unsettled, Watch, no_relay};
+use crate::operations::setting_up::polled::refuse_errors;
 use crate::output;
 use crate::report::problems;
 use crate::telemetry::closed_route;
 
 use crate::operations::error::SetupError;
-use crate::operations::slot_copy;
+use crate::operations::monitoring::slot_copy;
 
 /// How long a command that has timed out looks for a dead letter that explains it.
 const DEAD_LETTER_LIMIT: Duration = Duration::from_secs(2);

@@ -5,11 +5,11 @@ use walpost_postgres::ConnectionSettings;
 
 use super::environment::Environment;
 use super::field::Field;
-use super::finding::{Finding, Findings};
+use super::finding::{Findings, KeyFinding};
 use super::{is_secret, overrides, raw};
 
 /// Adds the likely cause to each error whose line has an invisible character, or a typographic quote outside a string.
-pub(super) fn explain(text: &str, mut errors: Vec<Finding>) -> Vec<Finding> {
+pub(super) fn explain(text: &str, mut errors: Vec<KeyFinding>) -> Vec<KeyFinding> {
     for error in errors.iter_mut().filter(|error| !overrides::is_variable(error.place)) {
         let line = error.place.and_then(|place| text.lines().nth(place.line.saturating_sub(1)));
         error.reason.extend(line.and_then(hint));

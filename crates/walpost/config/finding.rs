@@ -32,7 +32,7 @@ impl Place {
 
 /// An error or a warning about one key. An error prevents startup, and a warning does not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
+pub struct KeyFinding {
     /// The key with its section, such as `source.slot` or `outbox[1].table`. Empty if the finding is about the whole
     /// file.
     pub key: String,
@@ -42,7 +42,7 @@ pub struct Finding {
     pub reason: String,
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for KeyFinding {
     /// Formats as `3:8: source.slot: reason`, omitting the position or the key if there is none.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(Place { line, column }) = self.place {
@@ -58,8 +58,8 @@ impl fmt::Display for Finding {
 /// Collects the errors and warnings of one file.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
-    errors: Vec<Finding>,
-    warnings: Vec<Finding>,
+    errors: Vec<KeyFinding>,
+    warnings: Vec<KeyFinding>,
     /// The correct names of the keys and sections that the file misspells.
     misspelled: BTreeSet<String>,
 }
@@ -83,12 +83,12 @@ impl Findings {
     pub(super) fn error(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<String>) {
         if self.errors.len() < MAX_ERRORS {
             let reason = code::or_default("config_invalid_value", &reason.into());
-            self.errors.push(Finding { key: key.into(), place, reason });
+            self.errors.push(KeyFinding { key: key.into(), place, reason });
         } else if !self.is_full() {
             let reason = format!(
                 "[config_too_many_errors] stopped after {MAX_ERRORS} errors; check that this is a walpost configuration"
             );
-            self.errors.push(Finding { key: String::new(), place: None, reason });
+            self.errors.push(KeyFinding { key: String::new(), place: None, reason });
         }
     }
 
@@ -99,7 +99,7 @@ impl Findings {
 
     pub(super) fn warn(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<String>) {
         let reason = code::or_default("config_warning", &reason.into());
-        self.warnings.push(Finding { key: key.into(), place, reason });
+        self.warnings.push(KeyFinding { key: key.into(), place, reason });
     }
 
     pub(super) fn has_errors(&self) -> bool {
@@ -107,8 +107,8 @@ impl Findings {
     }
 
     /// Returns the errors and the warnings, each in file order. Findings without a position come last.
-    pub(super) fn into_sorted(self) -> (Vec<Finding>, Vec<Finding>) {
-        let sorted = |mut findings: Vec<Finding>| {
+    pub(super) fn into_sorted(self) -> (Vec<KeyFinding>, Vec<KeyFinding>) {
+        let sorted = |mut findings: Vec<KeyFinding>| {
             findings.sort_by_key(|finding| (finding.place.is_none(), finding.place));
             findings
         };
@@ -134,12 +134,12 @@ pub enum Error {
         /// The path of the file.
         path: PathBuf,
         /// All errors, in file order. Never empty.
-        faults: Vec<Finding>,
+        faults: Vec<KeyFinding>,
     },
 }
 
 /// Formats one line per finding, prefixed with the file name in compiler style so that editors can jump to it.
-pub(super) fn lines(path: &Path, findings: &[Finding]) -> String {
+pub(super) fn lines(path: &Path, findings: &[KeyFinding]) -> String {
     let lines: Vec<_> = findings
         .iter()
         .map(|finding| match finding.place {

@@ -11,7 +11,7 @@ use walpost_core::util::text_file::without_final_newline;
 use walpost_postgres::ConnectionSettings;
 
 use super::environment::Environment;
-use super::finding::{Finding, Place};
+use super::finding::{KeyFinding, Place};
 use super::raw::File;
 
 const PREFIX: &str = "WALPOST_";
@@ -71,7 +71,7 @@ fn is_selector(path: &[String]) -> bool {
 pub(super) struct Overrides {
     names: Vec<String>,
     /// Warnings about variables that name no section.
-    pub(super) ignored: Vec<Finding>,
+    pub(super) ignored: Vec<KeyFinding>,
 }
 
 impl Overrides {
@@ -98,7 +98,7 @@ impl Overrides {
             } else {
                 let reason = "[config_unknown_key] this variable names no section, so walpost ignores it; see \
                               `walpost man --read configuration` for the names";
-                overrides.ignored.push(Finding { key: name, place: None, reason: reason.to_owned() });
+                overrides.ignored.push(KeyFinding { key: name, place: None, reason: reason.to_owned() });
             }
         }
         overrides.default_to_database_url(root, env);
@@ -119,7 +119,7 @@ impl Overrides {
     }
 
     /// Makes each finding about a variable name it.
-    pub(super) fn locate(&self, mut findings: Vec<Finding>) -> Vec<Finding> {
+    pub(super) fn locate(&self, mut findings: Vec<KeyFinding>) -> Vec<KeyFinding> {
         for finding in &mut findings {
             if let Some(name) = finding.place.and_then(|place| self.names.get(place.line.checked_sub(FIRST)?)) {
                 (finding.key, finding.place) = (format!("{} (from {name})", finding.key), None);

@@ -6,9 +6,9 @@
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
-use walpost_core::internal::codes;
+use walpost_core::codes;
 
-use super::finding::Finding;
+use super::finding::KeyFinding;
 use super::overrides;
 
 /// What a command does with the configuration.
@@ -56,7 +56,7 @@ pub(crate) struct Omitted {
 
 impl Omitted {
     /// Returns the parts that have caused these errors, and that a command with this purpose does not use.
-    pub(super) fn because_of(errors: &[Finding], purpose: Purpose) -> Self {
+    pub(super) fn because_of(errors: &[KeyFinding], purpose: Purpose) -> Self {
         let missing = [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE];
         let mut omitted = Self::default();
         for error in errors.iter().filter(|error| missing.iter().any(|code| code.is_code_of(&error.reason))) {

@@ -23,7 +23,7 @@ const MINIMAL: &str =
 /// A `stdout` sink section, appended to the files of tests that do not care about the sink.
 const STDOUT: &str = "[sink]\ntype = \"stdout\"\n";
 
-fn parse_fake(text: &str) -> Result<Loaded, Vec<Finding>> {
+fn parse_fake(text: &str) -> Result<Loaded, Vec<KeyFinding>> {
     parse_any(text, false, &Fake::default())
 }
 

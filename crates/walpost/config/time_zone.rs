@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp, tz};
-use walpost_core::router::internal::{TimeZone, ZoneRules};
+use walpost_core::router::time_zone::{TimeZone, ZoneRules};
 
 /// PostgreSQL reads these names as abbreviations with a fixed offset, although their zones have summer time.
 const ABBREVIATED: [(&str, &str); 4] =

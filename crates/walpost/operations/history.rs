@@ -6,20 +6,24 @@
 use std::path::Path;
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::lasting::{Lifetime, raise};
-use walpost_core::internal::{Diagnostic, Finding, Severity, codes};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::history::{self, Account, DeleteRecorder, Start};
-use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::history::deletes::{Account, DeleteRecorder};
+use walpost_postgres::own_records::history::{self, Start};
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
 use crate::config::settings::Backfill;
 use crate::config::{Environment, Process, Settings};
-use crate::operations::profile;
-use crate::operations::support;
+use crate::operations::reconfiguring::profile;
+use crate::operations::setting_up::support;
 use crate::output;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,18 +1,18 @@
 //! Keeps long reads of an outbox from blocking the application.
 //!
-//! [`walpost_postgres::internal::long_reads`] explains how a read can do that, and how it is ended.
+//! [`walpost_postgres::client::long_reads`] explains how a read can do that, and how it is ended.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::problem::Diagnostic;
 use walpost_postgres::admin::inspect::describe_processes;
 use walpost_postgres::client::error::Class;
-use walpost_postgres::client::sql;
-use walpost_postgres::internal::long_reads;
+use walpost_postgres::client::{long_reads, sql};
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
 use crate::config::Settings;

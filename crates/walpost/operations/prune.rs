@@ -18,8 +18,12 @@ use archive::Archive;
 pub(crate) use poll::PolledTarget;
 pub(crate) use target::Target;
 pub(crate) use unproven_rows::unproven_hint;
-use walpost_core::internal::continuity::OpenGap;
-use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
+use walpost_core::codes;
+use walpost_core::continuity::OpenGap;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
@@ -29,11 +33,13 @@ use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::{quote_identifier, quote_literal, quote_table};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::objects::RelayTable;
-use walpost_postgres::internal::reads::earliest_from;
-use walpost_postgres::internal::retention::Obstacle;
-use walpost_postgres::internal::retention::{self, Confirmed, OtherRelay, Proof, SideEffects, Upcoming};
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::retention::other_relays::{self, OtherRelay};
+use walpost_postgres::retention::partitions::upkeep::{self, Obstacle, Upcoming};
+use walpost_postgres::retention::proof::{Confirmed, Proof};
+use walpost_postgres::retention::side_effects::{self, SideEffects};
 use walpost_postgres::retention::{Criteria, may_delete, partitions};
+use walpost_postgres::snapshot::local_time::earliest_from;
 use walpost_postgres::snapshot::{Table, Time};
 
 use crate::config::Settings;
@@ -44,7 +50,7 @@ use crate::operations::rows::dead_letters::DeadLetters;
 use crate::operations::rows::discarded::Expiring;
 use crate::operations::rows::proof::{Prover, set_up_hint, unproven};
 use crate::operations::rows::tables::{self, Readable};
-use crate::operations::support;
+use crate::operations::setting_up::support;
 
 const DAY: Duration = Duration::from_hours(24);
 const DAY_MICROS: i64 = 24 * 3600 * 1_000_000;
@@ -137,7 +143,7 @@ pub(crate) async fn table_findings(
 ) -> Result<Vec<Finding>, PostgresError> {
     let subject = format!("outbox {table}");
     let mut findings = Vec::new();
-    if is_pruned && let Some(key) = retention::cascading_key(sql, table).await? {
+    if is_pruned && let Some(key) = side_effects::cascading_key(sql, table).await? {
         let message = format!(
             "the foreign key \"{key}\" changes other rows of the table when one is deleted, and a prune stops when \
              that happens"
@@ -147,19 +153,19 @@ pub(crate) async fn table_findings(
     if !partitions::is_maintained(sql, table).await? {
         return Ok(findings);
     }
-    if is_pruned && !retention::can_drop(sql).await? {
+    if is_pruned && !upkeep::can_drop(sql).await? {
         let message = "the role cannot run walpost.drop_watched_partition, so a prune deletes the rows of expired \
                        partitions and leaves them empty";
-        let hint = match retention::owner_without_usage(sql).await? {
+        let hint = match upkeep::owner_without_usage(sql).await? {
             Some(owner) => Hint::new("the function's owner cannot use its schema, so run: ")
                 .sql(format!("GRANT USAGE ON SCHEMA walpost TO {owner}")),
             None => support::remedy(sql).await?,
         };
         findings.push(Finding::warning(codes::PARTITIONS_NOT_DROPPED, &subject, message, hint));
     }
-    if let Some(obstacle) = retention::obstacle(sql, table).await? {
+    if let Some(obstacle) = upkeep::obstacle(sql, table).await? {
         findings.push(partitions_obstructed(table, obstacle));
-    } else if retention::upcoming(sql, table).await? == Upcoming::Blocked {
+    } else if upkeep::upcoming(sql, table).await? == Upcoming::Blocked {
         findings.push(partitions_blocked(table));
     }
     Ok(findings)
@@ -263,7 +269,7 @@ impl Inspector<'_> {
         let Readable { table, zone, .. } = &readable;
         let drops_partitions = table.time == Time::Column(partitions::COLUMN.to_owned())
             && partitions::is_maintained(sql, &table.name).await?
-            && retention::can_drop(sql).await?;
+            && upkeep::can_drop(sql).await?;
         // Dropping a partition leaves no dead tuples, so its rows wait until the whole day has expired.
         let unit = if drops_partitions && request.older_than >= DAY { DAY_MICROS } else { 1 };
         let cutoff = self.now.before(request.older_than).postgres_micros();
@@ -275,7 +281,7 @@ impl Inspector<'_> {
         // The DLQ table is read last, because another relay may release a row as soon as its entry is there.
         let slot = settings.slot();
         let mut other_relays =
-            retention::other_relays(sql, settings.name(), slot, &self.server, table, &criteria.id_column).await?;
+            other_relays::other_relays(sql, settings.name(), slot, &self.server, table, &criteria.id_column).await?;
         other_relays.sort_by_key(|relay| relay.released_xid);
         other_readers::in_wal_mode(sql, settings, &table.name, other_relays.first()).await?;
         criteria.dead_letters = self.dead_letters(table, other_relays.first()).await?;
@@ -305,7 +311,7 @@ impl Inspector<'_> {
     async fn dead_letters(&self, table: &Table, other: Option<&OtherRelay>) -> Result<Vec<String>, SetupError> {
         let mut ids: BTreeSet<String> =
             self.settled.dead_letters.of_table(self.settings, &table.name).into_keys().collect();
-        match (retention::open_event_ids(self.sql, &table.name, table.id).await?, other) {
+        match (other_relays::open_event_ids(self.sql, &table.name, table.id).await?, other) {
             (Some(in_table), _) => ids.extend(in_table),
             (None, None) => {}
             (None, Some(OtherRelay { name, .. })) => {

@@ -5,7 +5,7 @@
 //! | Which columns and rows does the relay publish? | [`tables`] |
 //! | What became of this row? | [`state`], from [`proof`], [`dead_letters`] and [`discarded`] |
 //! | Since when has the relay followed this table? | [`coverage`] |
-//! | May its rows have missed the stream? | [`continuity`](super::continuity) |
+//! | May its rows have missed the stream? | [`continuity`](super::recovering::continuity) |
 //! | May rows have been updated or deleted? | [`changes`] |
 //! | In which order did a key's rows commit? | [`order`] |
 //! | Did the stored progress come from this database? | [`origin`], and [`lineage`] after a promotion |

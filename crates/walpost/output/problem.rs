@@ -1,8 +1,9 @@
 //! Lays out a problem on labelled lines: what is wrong, each cause, and the next step.
 
 use serde::{Deserialize, Serialize};
-use walpost_core::internal::hint::Part;
-use walpost_core::internal::{Diagnostic, Hint, causes};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::{Hint, Part};
+use walpost_core::problem::text::causes;
 
 /// One labelled line of a report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +72,7 @@ impl Problem {
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::internal::codes;
+    use walpost_core::codes;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use console::{Style, Term};
 use textwrap::{Options, WordSplitter};
-use walpost_core::internal::hint::Part;
-use walpost_core::internal::{Hint, leading_code};
+use walpost_core::problem::hint::{Hint, Part};
+use walpost_core::problem::text::leading_code;
 
 use super::escaped;
 

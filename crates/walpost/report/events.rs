@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use walpost_core::internal::rows::Name;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::rows::Name;
 
 use crate::output::{Line, counted};
 

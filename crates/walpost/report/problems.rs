@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::{Finding, Hint, Severity};
+use walpost_core::codes::{self, Code};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 
 use super::repeats;
 use crate::output::{self, Line};
@@ -221,7 +223,7 @@ mod tests {
     fn deferred_rows_follow_only_their_own_topic() {
         let findings = [(codes::TOPIC_MISSING, "a"), (codes::ROWS_DEFERRED, "a"), (codes::ROWS_DEFERRED, "ab")].map(
             |(code, topic)| Finding {
-                missing_topic: Some(walpost_core::internal::TopicId::of(topic)),
+                missing_topic: Some(walpost_core::problem::finding::TopicId::of(topic)),
                 ..Finding::error(code, "", "", "")
             },
         );

@@ -1,6 +1,6 @@
 //! Recognizes findings that say the same about different tables or topics.
 
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 
 /// The number of names that stand for a long list.
 const EXAMPLES: usize = 3;
@@ -39,7 +39,7 @@ pub(crate) fn gist(finding: &Finding) -> String {
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::internal::codes;
+    use walpost_core::codes;
 
     use super::*;
 

@@ -4,18 +4,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::lasting::log_finding;
-use walpost_core::internal::{Finding, Severity, codes};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::log_finding;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::internal::standby;
-use walpost_postgres::poll::internal::old_snapshot;
+use walpost_postgres::admin::standby;
+use walpost_postgres::poll::old_snapshot::old_snapshot;
 
 use super::standbys::{IdleSlots, Standbys};
 use crate::checks::{self, Check, Context, Kind, Server, User};
 use crate::config::Settings;
-use crate::operations::observed::{self, Counters};
-use crate::operations::polled::Polled;
+use crate::operations::reconfiguring::observed::{self, Counters};
+use crate::operations::setting_up::polled::Polled;
 use crate::telemetry::events;
 use crate::telemetry::findings::is_raised;
 use crate::telemetry::measurements::DeferredCount;

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use walpost_core::internal::lasting::log_finding;
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::lasting::log_finding;
 use walpost_core::protocol::lsn::Lsn;
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::checks::{self, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::delivery::{OpenDeadLetters, Unsettled, Watch};
 use crate::operations::error::SetupError;
-use crate::operations::polled::Polled;
+use crate::operations::monitoring::delivery::{OpenDeadLetters, Unsettled, Watch};
+use crate::operations::setting_up::polled::Polled;
 use crate::telemetry::events;
 use crate::telemetry::findings::Shown;
 use crate::telemetry::health::{Limits, evaluate};

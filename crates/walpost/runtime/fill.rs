@@ -23,9 +23,9 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::{Class, chain};
 use walpost_core::dlq::{Inventory, OnBadRow, Policy};
-use walpost_core::internal::Hint;
 use walpost_core::port::{Checkpoints as _, DeadLetters as _, Sink as _};
 use walpost_core::position::{Identity, NO_TIMELINE};
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
@@ -34,10 +34,10 @@ use walpost_core::wal::startup::StartState;
 use walpost_core::wal::{feedback, session};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::{inspect, repair};
-use walpost_postgres::internal::history;
-use walpost_postgres::internal::long_reads::end_slot_creation;
-use walpost_postgres::internal::reads::HeldRows;
-use walpost_postgres::internal::setup::Facts;
+use walpost_postgres::client::long_reads::end_slot_creation;
+use walpost_postgres::own_records::history;
+use walpost_postgres::set_up::Facts;
+use walpost_postgres::snapshot::held::HeldRows;
 use walpost_postgres::snapshot::{NewSlot, Rows, SkippedRows};
 
 use crate::backends::dlq::AnyDlq;
@@ -46,13 +46,14 @@ use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::command;
-use crate::operations::continuity::closing::Closing;
-use crate::operations::continuity::report;
-use crate::operations::gap::analysis::GapAnalysis;
-use crate::operations::gap::{Diagnosis, Fill, backfills, dead_letters, impossible, unfinished};
 use crate::operations::history::{Audit, Entry};
+use crate::operations::reconfiguring::{added_outboxes, orphaned_dlq};
+use crate::operations::recovering::continuity::closing::Closing;
+use crate::operations::recovering::continuity::report;
+use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
+use crate::operations::recovering::lost_slot::{Diagnosis, Fill, backfills, dead_letters, impossible, unfinished};
 use crate::operations::rows::origin;
-use crate::operations::{added_outboxes, orphaned_dlq, patterns};
+use crate::operations::setting_up::patterns;
 use crate::output::counted;
 use crate::runtime::driver::{DlqWriter, Workers};
 use crate::runtime::signals::{Stop, within_deadline};
@@ -76,7 +77,7 @@ const FIRST_POSITION: Lsn = Lsn::new(1);
 pub(crate) struct Plan {
     pub(crate) settings: Settings,
     pub(crate) diagnosis: Diagnosis,
-    pub(crate) analysis: GapAnalysis,
+    pub(crate) analysis: LossAnalysis,
     pub(crate) request: Fill,
 }
 
@@ -157,7 +158,7 @@ struct CreatedSlot {
 struct Filling<'a> {
     settings: Settings,
     diagnosis: Diagnosis,
-    analysis: GapAnalysis,
+    analysis: LossAnalysis,
     since: Timestamp,
     request: Fill,
     lock: &'a RepairLock,
@@ -266,10 +267,11 @@ impl Filling<'_> {
     /// added, updated or truncated rows, or added a tenant or a column.
     async fn analyze_again(&mut self) -> Result<(), CommandError> {
         let settings = patterns::expand(self.diagnosis.configured.clone()).await?;
-        let facts = Facts::read(&self.diagnosis.sql, &crate::operations::wanted::by_check(&settings)).await?;
+        let facts =
+            Facts::read(&self.diagnosis.sql, &crate::operations::setting_up::wanted::by_check(&settings)).await?;
         self.diagnosis.facts.outboxes = facts.outboxes;
         self.diagnosis.facts.publications = facts.publications;
-        let analysis = GapAnalysis::run(&settings, &self.diagnosis, &self.request, Some(&self.analysis)).await?;
+        let analysis = LossAnalysis::run(&settings, &self.diagnosis, &self.request, Some(&self.analysis)).await?;
         analysis.ensure_possible(&self.request)?;
         self.settings = settings;
         self.analysis = analysis;

@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use indicatif::HumanBytes;
 use tokio::time::sleep;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::guard::{GRACE_PERIOD, Growth, Overflow};
-use walpost_core::internal::lasting::{Lifetime, log_finding, raise};
-use walpost_core::internal::{Finding, codes};
+use walpost_core::guard::{GRACE_PERIOD, Growth, Overflow};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{Lifetime, log_finding, raise};
 use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::drop_slot_if_retaining;
 
 use crate::config::Settings;
 use crate::hint::command;
-use crate::operations::backfill;
+use crate::operations::recovering::backfill;
 use crate::telemetry::guard::Assessment;
 use crate::telemetry::metrics::{COUNT_STALE_AFTER, STALE_AFTER};
 use crate::telemetry::status::{Phase, SharedStatus};

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::lasting::Lifetime;
+use walpost_core::problem::lasting::Lifetime;
 use walpost_postgres::Error as PostgresError;
 
 use crate::config::Settings;
-use crate::operations::observed::{self, Partitions};
-use crate::operations::redactions;
+use crate::operations::checking::redactions;
+use crate::operations::reconfiguring::observed::{self, Partitions};
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::upkeep::Upkeep;
 

@@ -5,7 +5,9 @@ mod unrepaired;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::time::Timestamp;
 
 use self::unrepaired::Unrepaired;
@@ -13,8 +15,7 @@ use crate::compare::{Difference, Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
-use crate::operations::reconcile::Gaps;
-use crate::operations::reconcile::{Comparison, Reconcile, compare};
+use crate::operations::recovering::reconcile::{Comparison, Gaps, Reconcile, compare};
 use crate::operations::{history, long_reads};
 use crate::runtime::background;
 use crate::telemetry::events;

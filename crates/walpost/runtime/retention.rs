@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
-use walpost_postgres::internal::retention::Confirmed;
+use walpost_postgres::retention::proof::Confirmed;
 
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::client::long_reads::mark;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::long_reads::mark;
-use walpost_postgres::internal::objects::RelayTable;
-use walpost_postgres::internal::{history, horizon};
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::{history, horizon};
 use walpost_postgres::retention::Tally;
 
 use self::warnings::Warnings;
@@ -29,8 +29,8 @@ use crate::exit::CommandError;
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::long_reads;
-use crate::operations::polled::Polled;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
+use crate::operations::setting_up::polled::Polled;
 use crate::telemetry::measurements::KeptRows;
 use crate::telemetry::status::SharedStatus;
 

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Moment;
-use walpost_postgres::internal::standby::{Server, SlotCopy};
+use walpost_postgres::admin::standby::{Server, SlotCopy};
 
 /// A new standby needs a while to synchronize the slot.
 const GRACE_PERIOD: Duration = Duration::from_mins(5);

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-use walpost_core::internal::lasting::{Lifetime, raise};
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{Lifetime, raise};
 
 use super::signals::Stop;
 use crate::telemetry::health::{self, Limits};

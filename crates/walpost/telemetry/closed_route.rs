@@ -3,8 +3,11 @@
 //! The reason of a failed record is stored with it, so it names the topic, the record's size and the client's error.
 //! A person who reads about the route needs none of that again.
 
-use walpost_core::internal::hint::Part;
-use walpost_core::internal::{Diagnostic, Finding, Hint, TopicId, codes, deferral};
+use walpost_core::codes;
+use walpost_core::dlq::deferral;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::{Finding, TopicId};
+use walpost_core::problem::hint::{Hint, Part};
 
 /// Adds the cause and the next step from a record's reason to a finding.
 pub(crate) fn explain(finding: Finding, reason: &str) -> Finding {

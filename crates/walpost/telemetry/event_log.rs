@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId};
-use walpost_core::internal::deferral;
+use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, deferral};
 use walpost_core::position::Identity;
 
 use crate::hint::command;

@@ -3,19 +3,23 @@
 use std::sync::Once;
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::finding as released;
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::diagnostics::label::EventLabel;
+use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
-use walpost_core::internal::lasting::{self, Lifetime, log_finding, raise};
-use walpost_core::internal::rows::Name;
-use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
 use walpost_core::port::Refusal;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding, raise};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::Record;
 use walpost_core::router::InvalidOperation;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::rows::Name;
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
 use walpost_core::time::{Moment, Timestamp};
@@ -137,7 +141,7 @@ pub(crate) fn late_members_with(late: &[LateMember], outboxes: &[Outbox], record
 }
 
 /// Logs the row filters that exclude outbox rows from the stream.
-pub fn row_filters(filters: &[released::Finding]) {
+pub fn row_filters(filters: &[TextFinding]) {
     for filter in filters {
         let message = filter.without_severity();
         let (code, message) = code::split(&message);
@@ -208,8 +212,8 @@ pub(crate) fn unclean_stop(previous: &str, since: Option<Timestamp>) {
 }
 
 /// Logs a preflight finding at the level that matches its severity.
-pub fn finding(finding: &released::Finding) {
-    let released::Finding { subject, sentence: text, remedy, .. } = finding;
+pub fn finding(finding: &TextFinding) {
+    let TextFinding { subject, sentence: text, remedy, .. } = finding;
     let remedy = (!remedy.is_empty()).then_some(remedy.as_str());
     let (code, message) = code::split(text);
     match finding.severity {

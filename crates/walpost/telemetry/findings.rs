@@ -1,15 +1,17 @@
 //! The findings of the running relay. The metrics, the status page and `walpost status` show them.
 //!
-//! A check replaces its whole result. Any other code [raises](walpost_core::internal::lasting) a single condition.
+//! A check replaces its whole result. Any other code [raises](walpost_core::problem::lasting) a single condition.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::lasting::{self, Lifetime, log_finding};
-use walpost_core::internal::{Finding, Hint, Severity};
+use walpost_core::codes::{self, Code};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 
 use super::status::SharedStatus;
 
@@ -193,7 +195,7 @@ pub(crate) fn severity_name(severity: Severity) -> &'static str {
 mod tests {
     use std::time::Duration;
 
-    use walpost_core::internal::lasting::Findings as _;
+    use walpost_core::problem::lasting::Findings as _;
 
     use super::*;
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
-use walpost_core::internal::{Finding, Severity, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
 use walpost_postgres::admin::usage::Usage;
 
 use crate::config::settings::Guard;

@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
-use walpost_core::internal::Finding;
-use walpost_core::internal::codes::{self, Code};
+use walpost_core::codes::{self, Code};
+use walpost_core::problem::finding::Finding;
 use walpost_core::time::Moment;
 
 use super::closed_route;

@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
-use walpost_core::internal::Diagnostic;
+use walpost_core::problem::Diagnostic;
 use walpost_core::time::{Moment, Timestamp};
-use walpost_events::internal::Matches;
-use walpost_postgres::internal::report::{Report, Walsender};
+use walpost_events::redact::matches::Matches;
+use walpost_postgres::wal::report::{Report, Walsender};
 
 use super::findings::Findings;
 use super::guard::Assessment;

@@ -14,7 +14,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::HeaderValue;
 use sha2::{Digest as _, Sha256};
-use walpost_core::internal::{Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::hint::Hint;
 use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::Usage;
 

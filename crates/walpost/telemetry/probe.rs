@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::lasting::{self, Lifetime, log_finding};
-use walpost_core::internal::{Finding, codes};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::client::error::Error;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::report::{Report, Reporter, Walsender};
+use walpost_postgres::wal::report::{Report, Reporter, Walsender};
 use walpost_postgres::{ConnectionSettings, SlotName};
 
 use super::status::SharedStatus;

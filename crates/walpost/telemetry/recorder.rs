@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use poll::PollReport;
+use walpost_core::codes;
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::internal::codes;
 use walpost_core::port::Refusal;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, Session, View};
 use walpost_core::wal::traffic::Traffic;
-use walpost_postgres::internal::report::Report;
+use walpost_postgres::wal::report::Report;
 
 use super::measurements::{BackfillProgress, Publishing};
 use super::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot, TableWork, Totals};

@@ -24,7 +24,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 
 use self::access::{Access, Policy};
 use super::findings::{Detail, List, Shown, severity_name};

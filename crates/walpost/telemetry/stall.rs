@@ -7,8 +7,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use walpost_core::internal::Finding;
-use walpost_core::internal::codes::Code;
+use walpost_core::codes::Code;
+use walpost_core::problem::finding::Finding;
 
 use super::health::{self, Limits};
 use super::status::SharedStatus;
@@ -57,7 +57,7 @@ impl LoggedCodes {
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::internal::codes;
+    use walpost_core::codes;
 
     use super::*;
 

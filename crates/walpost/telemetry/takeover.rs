@@ -1,6 +1,8 @@
 //! The result of the takeover check, which shows whether this instance could publish in place of another.
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 
 use super::health::reason;
 

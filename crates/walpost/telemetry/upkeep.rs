@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use walpost_core::internal::lasting::{self, Lifetime};
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime};
 use walpost_core::time::Moment;
 
 use super::findings::raise_once;

@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use login::Login;
 use options::Options;
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_core::util::options::OptionError;
 use walpost_http::header::{AUTHORIZATION, HeaderValue};
 use walpost_http::{Client, Limits, Response, StatusCode};

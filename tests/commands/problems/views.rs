@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use serde_json::Value;
-use walpost_core::internal::Hint;
+use walpost_core::problem::hint::Hint;
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::relay::{Relay, Says as _, ask};
 use walpost_testkit::servers::{free_port, wait_until};

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::internal::continuity::Range;
+use walpost_core::continuity::Range;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::admin::inspect::{self, Publication};
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::internal::retention::{Ranges, leaves_of_each};
+use walpost_postgres::retention::leaves::leaves_of_each;
+use walpost_postgres::retention::range::Ranges;
 
 use crate::support::rig::{LIMIT, Rig};
 

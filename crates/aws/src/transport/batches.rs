@@ -115,7 +115,7 @@ fn outcome_of(answer: &Result<Outcomes, SendError>, index: usize) -> Result<(), 
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::internal::Finding;
+    use walpost_core::problem::finding::Finding;
     use walpost_sink::Pending;
 
     use super::*;

@@ -4,7 +4,7 @@ use aws_sdk_sns::Client;
 use aws_sdk_sns::error::{BuildError, ProvideErrorMetadata as _};
 use aws_sdk_sns::operation::list_subscriptions_by_topic::ListSubscriptionsByTopicOutput;
 use aws_sdk_sns::types::{MessageAttributeValue, PublishBatchRequestEntry};
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_sink::{Pending, SendError, unsafe_setting};
 
 use super::entry::{ATTRIBUTE_TYPE, Entry};

@@ -3,7 +3,7 @@
 use aws_sdk_sqs::Client;
 use aws_sdk_sqs::error::{BuildError, ProvideErrorMetadata as _};
 use aws_sdk_sqs::types::{MessageAttributeValue, QueueAttributeName, SendMessageBatchRequestEntry};
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_sink::{Pending, SHORT_RETENTION_SECONDS, SendError, unsafe_setting};
 
 use super::entry::{ATTRIBUTE_TYPE, Entry};

@@ -8,10 +8,10 @@
 
 use super::gap::EARLIEST;
 use super::planner::Planner;
-use super::{Backlog, Catalog, Change, Event, LateEntry, Moment, Notice, OutboxFacts, Records, Write};
+use super::{Backlog, CatalogFacts, Change, LateEntry, Occasion, OutboxFacts, PlanNotice, Records, ServerPoint, Write};
 
 /// Returns the change by which the slot's backlog may lack rows of an outbox, as far as no record can show it.
-pub(super) fn change_in_backlog(records: &Records, catalog: &Catalog, outbox: &OutboxFacts) -> Option<Change> {
+pub(super) fn change_in_backlog(records: &Records, catalog: &CatalogFacts, outbox: &OutboxFacts) -> Option<Change> {
     let backlog = catalog.backlog.as_ref().filter(|_| outbox.is_streamed())?;
     let has_entries = !records.entries_of(outbox).is_empty();
     if !has_entries && has_unexplained_late_entry(records, backlog, outbox) {
@@ -25,7 +25,7 @@ pub(super) fn change_in_backlog(records: &Records, catalog: &Catalog, outbox: &O
 
 /// Returns whether the relay will keep a period for the outbox, and has never begun one. A command can store an outbox's
 /// entries, but only a period reveals a later move or rewrite.
-pub(super) fn awaits_first_period(records: &Records, catalog: &Catalog, outbox: &OutboxFacts) -> bool {
+pub(super) fn awaits_first_period(records: &Records, catalog: &CatalogFacts, outbox: &OutboxFacts) -> bool {
     let keeps_periods = records.periods.is_some() && catalog.has_checkpoint_store && !outbox.is_pattern;
     keeps_periods && records.period(&outbox.table).is_none() && records.ranges_of(outbox.relation).next().is_none()
 }
@@ -55,7 +55,7 @@ impl Planner<'_> {
         if !outbox.was_unlisted || !outbox.is_streamed() || self.records.outbox(table).is_some() {
             return;
         }
-        let takes_the_slot = self.event.owns_the_slot() || matches!(self.event, Event::Takeover);
+        let takes_the_slot = self.event.owns_the_slot() || matches!(self.event, Occasion::Takeover);
         // The last instance's profile can outlast its slot.
         if !takes_the_slot && self.catalog.backlog.is_none() {
             return;
@@ -66,8 +66,8 @@ impl Planner<'_> {
         }
         if has_skipped_rows {
             let xid = self.records.checked_xid(outbox.relation).unwrap_or(0);
-            self.open_gap(table, Change::Unlisted, Moment { time: EARLIEST, xid });
-            self.plan.notices.push(Notice::Adopted { table: table.clone(), change: Change::Unlisted });
+            self.open_gap(table, Change::Unlisted, ServerPoint { time: EARLIEST, xid });
+            self.plan.notices.push(PlanNotice::Adopted { table: table.clone(), change: Change::Unlisted });
         }
     }
 
@@ -84,12 +84,12 @@ impl Planner<'_> {
         let Some(backlog) = &self.catalog.backlog else { return };
         let Some(change) = change_in_backlog(self.records, self.catalog, outbox) else { return };
         // Setup stores the entries earlier only for a slot that it has just created.
-        let is_new_slot = matches!(self.event, Event::SetUp { is_first_checkpoint: true, .. })
+        let is_new_slot = matches!(self.event, Occasion::SetUp { is_first_checkpoint: true, .. })
             && !self.records.entries_of(outbox).is_empty();
         if is_new_slot || outbox.details.never_had_rows || self.has_followed(outbox) {
             return;
         }
-        self.plan.notices.push(Notice::Adopted { table: outbox.table.clone(), change });
+        self.plan.notices.push(PlanNotice::Adopted { table: outbox.table.clone(), change });
         if !self.stores_state() {
             return;
         }
@@ -120,7 +120,7 @@ impl Planner<'_> {
     /// entries show that this is harmless. `change` is the result of comparing them with the catalog.
     pub(super) fn note_late_entry(&mut self, outbox: &OutboxFacts, change: Option<Change>) {
         let records = self.records;
-        if !matches!(self.event, Event::Start { .. }) || !records.has_published() {
+        if !matches!(self.event, Occasion::Start { .. }) || !records.has_published() {
             return;
         }
         let Some(mut entry) = self.catalog.backlog.as_ref().and_then(|backlog| backlog.late_entry(outbox)) else {
@@ -136,7 +136,7 @@ impl Planner<'_> {
         }
         let is_explained = entry == LateEntry::Joined && records.was_added(&outbox.table);
         if (has_gap || records.entries.is_none()) && !is_explained {
-            self.plan.notices.push(Notice::Late { table: outbox.table.clone(), entry, has_gap });
+            self.plan.notices.push(PlanNotice::Late { table: outbox.table.clone(), entry, has_gap });
         }
     }
 }

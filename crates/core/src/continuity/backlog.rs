@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::adoption::{awaits_first_period, change_of_table};
 use super::gap::EARLIEST;
-use super::{Catalog, Moment, OutboxFacts, PublicationEntry, Records};
+use super::{CatalogFacts, OutboxFacts, PublicationEntry, Records, ServerPoint};
 use crate::time::Timestamp;
 
 /// The start of a slot's backlog, and the transactions that wrote the catalog rows of the entries.
@@ -36,7 +36,7 @@ pub enum LateEntry {
 
 /// Returns whether the plan for an outbox depends on the [`Backlog`].
 #[must_use]
-pub fn needs_backlog(records: &Records, catalog: &Catalog, outbox: &OutboxFacts) -> bool {
+pub fn needs_backlog(records: &Records, catalog: &CatalogFacts, outbox: &OutboxFacts) -> bool {
     let has_other_entries = records.entries_of(outbox) != outbox.entries;
     let has_unwatched_change = awaits_first_period(records, catalog, outbox) && change_of_table(outbox, 0).is_some();
     outbox.is_streamed() && (outbox.was_unlisted || has_other_entries || has_unwatched_change)
@@ -44,8 +44,8 @@ pub fn needs_backlog(records: &Records, catalog: &Catalog, outbox: &OutboxFacts)
 
 impl Backlog {
     /// Returns a moment before all its rows.
-    pub(super) fn start(&self) -> Moment {
-        Moment { time: self.time.unwrap_or(EARLIEST), xid: self.xid }
+    pub(super) fn start(&self) -> ServerPoint {
+        ServerPoint { time: self.time.unwrap_or(EARLIEST), xid: self.xid }
     }
 
     /// Returns why the outbox's entries may miss rows of the backlog. One entry that has all rows is enough.

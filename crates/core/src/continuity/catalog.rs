@@ -8,9 +8,9 @@ use crate::time::Timestamp;
 
 /// The facts of one check.
 #[derive(Debug, Clone, Default)]
-pub struct Catalog {
+pub struct CatalogFacts {
     /// A moment before the facts were read.
-    pub read_at: Moment,
+    pub read_at: ServerPoint,
     /// The configured tables and patterns.
     pub outboxes: Vec<OutboxFacts>,
     /// The names of the configured publications.
@@ -29,7 +29,7 @@ pub struct Catalog {
 
 /// A point in the server's history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Moment {
+pub struct ServerPoint {
     /// Its time.
     pub time: Timestamp,
     /// The oldest transaction that can write after it.

@@ -7,7 +7,7 @@
 
 use super::adoption::change_in_backlog;
 use super::{
-    Bypass, Catalog, Certainty, Change, FormerTable, Leaf, OutboxFacts, Period, PublicationEntry, Range, Records,
+    Bypass, CatalogFacts, Certainty, Change, FormerTable, Leaf, OutboxFacts, Period, PublicationEntry, Range, Records,
 };
 
 /// A change that could hide a gap.
@@ -48,7 +48,7 @@ pub(super) fn worst(all: impl IntoIterator<Item = Evidence>, is_watched: bool) -
 
 /// Returns whether the plan depends on an outbox's [`Details`](super::Details) and on the checkpoint.
 #[must_use]
-pub fn needs_details(records: &Records, catalog: &Catalog, outbox: &OutboxFacts) -> bool {
+pub fn needs_details(records: &Records, catalog: &CatalogFacts, outbox: &OutboxFacts) -> bool {
     let stored = records.entries_of(outbox);
     let has_changed = !stored.is_empty() && (stored != outbox.entries || outbox.bypass.is_some());
     let is_adopted = outbox.was_unlisted || change_in_backlog(records, catalog, outbox).is_some();
@@ -75,7 +75,7 @@ pub(super) fn never_had_rows(records: &Records, outbox: &OutboxFacts) -> bool {
 /// Compares an outbox with its stored entries.
 pub(super) fn in_entries(
     records: &Records,
-    catalog: &Catalog,
+    catalog: &CatalogFacts,
     outbox: &OutboxFacts,
     is_watched: bool,
 ) -> Option<Evidence> {
@@ -102,7 +102,7 @@ pub(super) fn in_entries(
 }
 
 /// Returns why rows miss the stream now. A table that has only lost its name is still streamed.
-fn absence(catalog: &Catalog, outbox: &OutboxFacts, stored: &[PublicationEntry]) -> Option<Change> {
+fn absence(catalog: &CatalogFacts, outbox: &OutboxFacts, stored: &[PublicationEntry]) -> Option<Change> {
     match outbox.bypass {
         Some(Bypass::Unstreamed) => return Some(Change::Bypassed),
         Some(Bypass::Diverted) => return Some(Change::Diverted),
@@ -120,7 +120,7 @@ fn absence(catalog: &Catalog, outbox: &OutboxFacts, stored: &[PublicationEntry])
 /// The facts that decide whether an outbox loses rows when another publication takes over.
 struct Switch<'a> {
     records: &'a Records,
-    catalog: &'a Catalog,
+    catalog: &'a CatalogFacts,
     outbox: &'a OutboxFacts,
     is_watched: bool,
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Moment, Period};
+use super::{Period, ServerPoint};
 use crate::table::TableName;
 use crate::time::Timestamp;
 
@@ -126,7 +126,7 @@ impl Gap {
     }
 
     /// Moves its start to a moment at which the count of deletes is unknown.
-    pub(super) fn begin_at(&mut self, start: Moment) {
+    pub(super) fn begin_at(&mut self, start: ServerPoint) {
         self.since = start.time;
         self.details = GapDetails { from_xid: start.xid, kept_xid: start.xid, deletes: 0, ..self.details };
     }

@@ -70,7 +70,7 @@ pub(super) struct World {
     /// The indexes of the rows that each range lists.
     lists: BTreeMap<i64, Vec<usize>>,
     /// The last check of the relay, if it runs.
-    last_check: Option<Moment>,
+    last_check: Option<ServerPoint>,
     /// The slot's `catalog_xmin`.
     backlog_xid: i64,
     /// The state of the relay's last instance, if its file lacked the outbox.
@@ -166,8 +166,8 @@ impl World {
         self.xid
     }
 
-    fn now(&self) -> Moment {
-        Moment { time: Timestamp::from_postgres_micros(self.xid), xid: self.xid + 1 }
+    fn now(&self) -> ServerPoint {
+        ServerPoint { time: Timestamp::from_postgres_micros(self.xid), xid: self.xid + 1 }
     }
 
     fn is_streamed(&self) -> bool {
@@ -206,9 +206,9 @@ impl World {
             Step::Replay => self.run_replay(),
             Step::Delete => self.rows.iter_mut().for_each(|row| row.is_deleted = true),
             Step::Accept => {
-                let plan = self.commit(Event::Acceptance { table: &table(), is_watched: self.is_watched() });
+                let plan = self.commit(Occasion::Acceptance { table: &table(), is_watched: self.is_watched() });
                 self.list(&plan);
-                if plan.notices.contains(&Notice::Closed(table())) {
+                if plan.notices.contains(&PlanNotice::Closed(table())) {
                     self.rows.iter_mut().for_each(|row| row.is_given_up = true);
                 }
             }
@@ -256,16 +256,16 @@ impl World {
         if self.old_instance.is_some() {
             self.kill();
             if self.is_streamed() {
-                self.commit(Event::Takeover);
+                self.commit(Occasion::Takeover);
                 self.old_instance = None;
             }
         }
         let now = self.now();
         let dormant = &BTreeSet::new();
         let event = match self.last_check {
-            Some(previous) => Event::Check { previous, horizon: Some(now.xid), dormant },
-            None if self.is_streamed() => Event::Start { position: Lsn::new(1), has_checkpoint: true },
-            None => Event::Inspection { is_watched: false },
+            Some(previous) => Occasion::Check { previous, horizon: Some(now.xid), dormant },
+            None if self.is_streamed() => Occasion::Start { position: Lsn::new(1), has_checkpoint: true },
+            None => Occasion::Inspection { is_watched: false },
         };
         let plan = self.commit(event);
         if !crashes {
@@ -282,10 +282,10 @@ impl World {
         let is_watched = self.is_watched();
         if let Some(mut reading) = self.replay.take() {
             reading.shows_removal = self.deletes() != reading.before.gap.details.deletes;
-            let plan = self.commit(Event::Delivery { readings: &[reading], is_watched });
+            let plan = self.commit(Occasion::Delivery { readings: &[reading], is_watched });
             return self.list(&plan);
         }
-        let mut plan = self.commit(Event::Inspection { is_watched });
+        let mut plan = self.commit(Occasion::Inspection { is_watched });
         self.list(&plan);
         let Some(before) = plan.gaps.pop() else { return };
         let proven = self.proven_rows();
@@ -295,7 +295,7 @@ impl World {
         self.replay = Some(Reading { before, had_open_writer: false, remaining_rows: 0, shows_removal: false });
     }
 
-    pub(super) fn catalog(&self) -> Catalog {
+    pub(super) fn catalog(&self) -> CatalogFacts {
         let rewritten_xid = self.rewrite.map(|(xid, _)| xid);
         let leaf = Leaf {
             id: PARTITION,
@@ -327,12 +327,12 @@ impl World {
             publications: BTreeMap::from([(self.entry.publication, self.entry.writer)]),
             members: BTreeMap::from([(member, i64::from(member))]),
         };
-        let mut catalog = Catalog {
+        let mut catalog = CatalogFacts {
             read_at: self.now(),
             outboxes: vec![outbox],
             publications: vec!["walpost".to_owned()],
             has_checkpoint_store: true,
-            ..Catalog::default()
+            ..CatalogFacts::default()
         };
         catalog.backlog = needs_backlog(&self.records, &catalog, &catalog.outboxes[0]).then_some(backlog);
         let has_new_type = matches!(self.rewrite, Some((_, Step::NewColumnType)));
@@ -342,9 +342,9 @@ impl World {
         catalog
     }
 
-    fn commit(&mut self, event: Event<'_>) -> Plan {
+    fn commit(&mut self, event: Occasion<'_>) -> Plan {
         let plan = plan(&self.records, &self.catalog(), event);
-        let may_close = matches!(event, Event::Delivery { .. } | Event::Acceptance { .. });
+        let may_close = matches!(event, Occasion::Delivery { .. } | Occasion::Acceptance { .. });
         assert!(may_close || !plan.writes.contains(&Write::CloseGap(table())), "{event:?} closed a gap");
         let may_be_masked = event.is_watched() && self.has_harmless_change;
         for row in self.rows.iter_mut().filter(|row| !row.is_judged) {
@@ -447,15 +447,15 @@ impl World {
 
     /// Returns the gap that `prune --include-unproven` finds.
     pub(super) fn gap(&self) -> Option<OpenGap> {
-        plan(&self.records, &self.catalog(), Event::Inspection { is_watched: false }).gaps.pop()
+        plan(&self.records, &self.catalog(), Occasion::Inspection { is_watched: false }).gaps.pop()
     }
 
     /// Returns whether `check` says that rows may be missing. Before the relay has followed the outbox, that is also a
     /// notice, or the error that the table is not published.
     fn has_alarm(&self) -> bool {
         let catalog = self.catalog();
-        let plan = plan(&self.records, &catalog, Event::Inspection { is_watched: false });
-        let is_foreseen = plan.notices.iter().any(|notice| matches!(notice, Notice::Adopted { .. }));
+        let plan = plan(&self.records, &catalog, Occasion::Inspection { is_watched: false });
+        let is_foreseen = plan.notices.iter().any(|notice| matches!(notice, PlanNotice::Adopted { .. }));
         let is_refused = !self.is_streamed() && self.records.entries_of(&catalog.outboxes[0]).is_empty();
         !plan.gaps.is_empty() || is_foreseen || is_refused
     }

@@ -1,10 +1,10 @@
 //! Continues, begins and ends the periods.
 //!
 //! Everything that can make the relay skip rows must end a period. A changed publication, slot name, sink type, filter
-//! or ID column does so by changing the period's setup. A command that moves the checkpoint reports [`Event::Skip`].
+//! or ID column does so by changing the period's setup. A command that moves the checkpoint reports [`Occasion::Skip`].
 
 use super::planner::Planner;
-use super::{Event, OutboxFacts, Period, Write, evidence};
+use super::{Occasion, OutboxFacts, Period, Write, evidence};
 use crate::table::TableName;
 
 impl Planner<'_> {
@@ -16,7 +16,7 @@ impl Planner<'_> {
         match self.records.period(table) {
             Some(period) if !outbox.is_streamed() => self.suspend_period(outbox, period),
             Some(period) if self.is_valid(outbox, period) => {
-                if period.awaits_start.is_some() && matches!(self.event, Event::Start { .. }) {
+                if period.awaits_start.is_some() && matches!(self.event, Occasion::Start { .. }) {
                     self.write(Write::ConfirmPeriod(table.clone()));
                 }
                 self.keep_ranges(outbox, period);
@@ -51,7 +51,7 @@ impl Planner<'_> {
     fn may_begin_first_period(&self, outbox: &OutboxFacts) -> bool {
         match self.event {
             // A command has ended the period, because it is about to skip rows.
-            Event::Check { .. } => self.records.entries_of(outbox) != outbox.entries,
+            Occasion::Check { .. } => self.records.entries_of(outbox) != outbox.entries,
             event => event.owns_the_slot(),
         }
     }
@@ -76,8 +76,8 @@ impl Planner<'_> {
 
     fn begin_period(&mut self, outbox: &OutboxFacts) {
         let awaits_start = match self.event {
-            Event::SetUp { position, .. } => Some(position),
-            Event::Start { .. } | Event::Check { .. } | Event::Fill => None,
+            Occasion::SetUp { position, .. } => Some(position),
+            Occasion::Start { .. } | Occasion::Check { .. } | Occasion::Fill => None,
             _ => self.records.period(&outbox.table).and_then(|period| period.awaits_start),
         };
         let is_backfilled = self.has_only_streamed_rows(outbox);
@@ -95,7 +95,7 @@ impl Planner<'_> {
         let was_followed =
             records.period(&outbox.table).is_some() || records.ranges_of(outbox.relation).next().is_some();
         let is_intact = record.was_empty && record.has_missed_no_row() && records.entries_of(outbox) == outbox.entries;
-        if was_followed || !is_intact || records.ranges.is_none() || !matches!(self.event, Event::Start { .. }) {
+        if was_followed || !is_intact || records.ranges.is_none() || !matches!(self.event, Occasion::Start { .. }) {
             return false;
         }
         // The older period of another outbox shows that the slot has skipped nothing since.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::evidence::{self, Evidence};
 use super::gap::EARLIEST;
 use super::{
-    Assessment, Backlog, Catalog, Change, Entries, Event, FormerTable, Gap, GapDetails, Moment, Notice, Obstacle,
-    OpenGap, OutboxFacts, OutboxRecord, Plan, Records, Write,
+    Assessment, Backlog, CatalogFacts, Change, Entries, FormerTable, Gap, GapDetails, Obstacle, Occasion, OpenGap,
+    OutboxFacts, OutboxRecord, Plan, PlanNotice, Records, ServerPoint, Write,
 };
 use crate::table::TableName;
 use crate::time::Timestamp;
@@ -18,7 +18,7 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Decides the periods, the ranges and the gaps after an event.
 #[must_use]
-pub fn plan(records: &Records, catalog: &Catalog, event: Event<'_>) -> Plan {
+pub fn plan(records: &Records, catalog: &CatalogFacts, event: Occasion<'_>) -> Plan {
     let mut planner = Planner {
         records,
         catalog,
@@ -62,8 +62,8 @@ fn recorded_gaps(records: &Records) -> BTreeMap<TableName, Gap> {
 /// A plan in the making, with the entries and the gaps as they will be.
 pub(super) struct Planner<'a> {
     pub(super) records: &'a Records,
-    pub(super) catalog: &'a Catalog,
-    pub(super) event: Event<'a>,
+    pub(super) catalog: &'a CatalogFacts,
+    pub(super) event: Occasion<'a>,
     entries: Option<Entries>,
     deletes: BTreeMap<String, i64>,
     pub(super) gaps: BTreeMap<TableName, Gap>,
@@ -101,7 +101,7 @@ impl<'a> Planner<'a> {
                 record.was_added && found_rows
             };
             if may_have_skipped {
-                self.open_gap(table, Change::Unlisted, Moment { time: since, xid: 0 });
+                self.open_gap(table, Change::Unlisted, ServerPoint { time: since, xid: 0 });
             }
         }
     }
@@ -123,7 +123,7 @@ impl<'a> Planner<'a> {
 
     /// Returns whether the gap that is recorded under this name belongs to the outbox's table, by its OID.
     fn is_gap_of(&self, outbox: &OutboxFacts, name: &TableName, gap: &Gap) -> bool {
-        if matches!(self.event, Event::OtherServer) {
+        if matches!(self.event, Occasion::OtherServer) {
             return false;
         }
         if gap.details.relation.is_some() {
@@ -139,7 +139,7 @@ impl<'a> Planner<'a> {
         let worst = self.worst_evidence(outbox);
         let assessment = worst.map(|evidence| evidence.assess(self.event.is_watched()));
         if let Some((Evidence { change, .. }, assessment)) = worst.zip(assessment) {
-            self.plan.notices.push(Notice::Changed { table: outbox.table.clone(), change, assessment });
+            self.plan.notices.push(PlanNotice::Changed { table: outbox.table.clone(), change, assessment });
             if assessment != Assessment::Harmless {
                 let start = self.unread_backlog(outbox, change).unwrap_or_else(|| self.last_intact(outbox));
                 self.open_gap(&outbox.table, change, start);
@@ -149,7 +149,7 @@ impl<'a> Planner<'a> {
         self.locate_gap(outbox, assessment > Some(Assessment::Harmless));
         // Only the relay knows when it last saw the old state, so a command leaves the evidence to it.
         let is_left_to_relay = assessment == Some(Assessment::Harmless) && !self.event.owns_the_slot();
-        if is_left_to_relay || matches!(self.event, Event::Skip) {
+        if is_left_to_relay || matches!(self.event, Occasion::Skip) {
             return;
         }
         if outbox.is_streamed() && self.stores_state() {
@@ -166,7 +166,7 @@ impl<'a> Planner<'a> {
         }
         let mut all = evidence::in_period(self.records, outbox);
         // The entries outlast a skip. Whether they still count depends on the slot with which the relay goes on.
-        if !matches!(self.event, Event::Skip) {
+        if !matches!(self.event, Occasion::Skip) {
             all.extend(evidence::in_entries(self.records, self.catalog, outbox, self.event.is_watched()));
         }
         evidence::worst(all, self.event.is_watched())
@@ -174,33 +174,33 @@ impl<'a> Planner<'a> {
 
     /// Returns the start of the backlog, if another publication takes over before the relay has streamed. That affects the
     /// whole backlog, including its rows from before setup's check.
-    fn unread_backlog(&self, outbox: &OutboxFacts, change: Change) -> Option<Moment> {
+    fn unread_backlog(&self, outbox: &OutboxFacts, change: Change) -> Option<ServerPoint> {
         let records = self.records;
         let is_switch = matches!(change, Change::PublicationReplaced | Change::NewerThanBacklog);
         let has_started = records.period(&outbox.table).is_some_and(|period| period.awaits_start.is_none());
-        if !is_switch || has_started || records.has_published() || matches!(self.event, Event::Check { .. }) {
+        if !is_switch || has_started || records.has_published() || matches!(self.event, Occasion::Check { .. }) {
             return None;
         }
         self.catalog.backlog.as_ref().map(Backlog::start)
     }
 
     /// Returns a moment before which a new gap cannot have begun, because a check would have noticed it.
-    fn last_intact(&self, outbox: &OutboxFacts) -> Moment {
+    fn last_intact(&self, outbox: &OutboxFacts) -> ServerPoint {
         let records = self.records;
         let relation = records.entries_of(outbox).first().map_or(outbox.relation, |entry| entry.relation);
         let xid = if outbox.is_pattern { records.horizon } else { records.checked_xid(relation) };
-        if let Event::Check { previous, .. } = self.event {
-            return Moment { xid: xid.map_or(previous.xid, |xid| xid.min(previous.xid)), ..previous };
+        if let Occasion::Check { previous, .. } = self.event {
+            return ServerPoint { xid: xid.map_or(previous.xid, |xid| xid.min(previous.xid)), ..previous };
         }
         let time = match (records.last_commit, records.period(&outbox.table)) {
             (Some(last_commit), _) => last_commit.before(NOTICED_WITHIN),
             (None, Some(period)) => period.since,
             (None, None) => EARLIEST,
         };
-        Moment { time, xid: xid.unwrap_or(0) }
+        ServerPoint { time, xid: xid.unwrap_or(0) }
     }
 
-    pub(super) fn open_gap(&mut self, table: &TableName, change: Change, last_intact: Moment) {
+    pub(super) fn open_gap(&mut self, table: &TableName, change: Change, last_intact: ServerPoint) {
         let details = GapDetails {
             certainty: change.certainty(),
             change,
@@ -244,7 +244,7 @@ impl<'a> Planner<'a> {
     pub(super) fn stores_state(&self) -> bool {
         match &self.records.entries {
             _ if self.event.owns_the_slot() => true,
-            _ if matches!(self.event, Event::Skip) => false,
+            _ if matches!(self.event, Occasion::Skip) => false,
             None => false,
             // A relay stores entries when it starts, so the slot's reader is another program.
             Some(entries) => !(entries.is_empty() && self.event.is_watched()),
@@ -280,41 +280,41 @@ impl<'a> Planner<'a> {
 
     fn apply_event(&mut self) {
         match self.event {
-            Event::Skip => self.end_all_periods(),
-            Event::NewSlot => {
+            Occasion::Skip => self.end_all_periods(),
+            Occasion::NewSlot => {
                 self.start_over();
                 for outbox in self.catalog.outboxes.iter().filter(|outbox| outbox.is_streamed()) {
                     self.store_state(outbox);
                 }
             }
-            Event::Takeover => {
+            Occasion::Takeover => {
                 for outbox in &self.catalog.outboxes {
                     self.record_addition(outbox);
                 }
             }
-            Event::OtherServer => {
+            Occasion::OtherServer => {
                 self.start_over();
                 self.gaps.values_mut().for_each(Gap::forget_place);
             }
-            Event::Unlisted { table, since } => self.skip_unlisted(table, since),
-            Event::Backfill { table, started_at } => self.prove_backfill(table, started_at),
-            Event::Delivery { readings, .. } => {
+            Occasion::Unlisted { table, since } => self.skip_unlisted(table, since),
+            Occasion::Backfill { table, started_at } => self.prove_backfill(table, started_at),
+            Occasion::Delivery { readings, .. } => {
                 for reading in readings {
                     if let Some(now) = self.describe(&reading.before.table) {
                         self.close(&now.table, reading.obstacle(&now));
                     }
                 }
             }
-            Event::Acceptance { table, .. } => {
+            Occasion::Acceptance { table, .. } => {
                 if let Some(now) = self.describe(table) {
                     self.close(table, now.is_ongoing.then_some(Obstacle::Ongoing));
                 }
             }
-            Event::SetUp { .. }
-            | Event::Start { .. }
-            | Event::Check { .. }
-            | Event::Inspection { .. }
-            | Event::Fill => {}
+            Occasion::SetUp { .. }
+            | Occasion::Start { .. }
+            | Occasion::Check { .. }
+            | Occasion::Inspection { .. }
+            | Occasion::Fill => {}
         }
     }
 
@@ -328,7 +328,7 @@ impl<'a> Planner<'a> {
         let entries = self.records.entries.as_ref().and_then(|stored| stored.get(&table.to_string()));
         let relation = entries.and_then(|entries| entries.first()?.relation);
         let xid = self.records.checked_xid(relation).unwrap_or(0);
-        self.open_gap(table, Change::Unlisted, Moment { time: since, xid });
+        self.open_gap(table, Change::Unlisted, ServerPoint { time: since, xid });
         if self.records.period(table).is_some() {
             self.write(Write::EndPeriod(table.clone()));
         }
@@ -336,11 +336,11 @@ impl<'a> Planner<'a> {
 
     fn close(&mut self, table: &TableName, obstacle: Option<Obstacle>) {
         if let Some(obstacle) = obstacle {
-            return self.plan.notices.push(Notice::StillOpen(table.clone(), obstacle));
+            return self.plan.notices.push(PlanNotice::StillOpen(table.clone(), obstacle));
         }
         self.gaps.remove(table);
         self.write(Write::CloseGap(table.clone()));
-        self.plan.notices.push(Notice::Closed(table.clone()));
+        self.plan.notices.push(PlanNotice::Closed(table.clone()));
     }
 
     fn describe(&self, table: &TableName) -> Option<OpenGap> {

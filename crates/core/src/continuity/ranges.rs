@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::planner::Planner;
-use super::{Event, Leaf, Listing, Notice, OutboxFacts, Period, Range, Write, leaves_to_inspect};
+use super::{Leaf, Listing, Occasion, OutboxFacts, Period, PlanNotice, Range, Write, leaves_to_inspect};
 use crate::table::TableName;
 use crate::time::Timestamp;
 
@@ -64,7 +64,7 @@ impl Planner<'_> {
 
     fn horizon(&self, period: &Period) -> Option<i64> {
         match self.event {
-            Event::Check { horizon, .. } if period.awaits_start.is_none() => horizon,
+            Occasion::Check { horizon, .. } if period.awaits_start.is_none() => horizon,
             _ => None,
         }
     }
@@ -78,7 +78,7 @@ impl Planner<'_> {
     }
 
     fn is_dormant(&self, leaf: &Leaf) -> bool {
-        matches!(self.event, Event::Check { dormant, .. } if dormant.contains(&leaf.id))
+        matches!(self.event, Occasion::Check { dormant, .. } if dormant.contains(&leaf.id))
     }
 
     /// Stores a leaf's storage only if it has changed. A command that alters the publication sets it too, and a check
@@ -158,7 +158,7 @@ impl Planner<'_> {
         if !ids.is_empty() {
             self.write(Write::DeleteRanges(ids));
         }
-        self.plan.notices.extend(detached.into_iter().map(Notice::Detached));
+        self.plan.notices.extend(detached.into_iter().map(PlanNotice::Detached));
     }
 }
 

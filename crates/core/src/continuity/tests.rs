@@ -6,7 +6,7 @@ use crate::protocol::lsn::Lsn;
 const STEPS: [Step; 12] =
     [Membership, Inserts, Logging, NewOwner, NewColumnType, OwnSql, Relay, RelayCrashes, Kill, Replay, Delete, Accept];
 
-const INSPECTION: Event<'_> = Event::Inspection { is_watched: false };
+const INSPECTION: Occasion<'_> = Occasion::Inspection { is_watched: false };
 
 fn explore(world: &World, steps: &mut Vec<Step>, remaining: usize) {
     if remaining == 0 {
@@ -78,8 +78,8 @@ fn the_gap_of_an_adopted_backlog_begins_with_that_backlog() {
 fn a_command_only_gives_notice_while_another_program_reads_the_slot() {
     let mut world = World::without_records().after(&[OwnSql]);
     world.records.entries = Some(Entries::new());
-    let planned = plan(&world.records, &world.catalog(), Event::Inspection { is_watched: true });
-    assert_eq!(planned.notices, [Notice::Adopted { table: table(), change: Change::NewerThanBacklog }]);
+    let planned = plan(&world.records, &world.catalog(), Occasion::Inspection { is_watched: true });
+    assert_eq!(planned.notices, [PlanNotice::Adopted { table: table(), change: Change::NewerThanBacklog }]);
     assert_eq!(planned.writes, []);
 }
 
@@ -87,16 +87,16 @@ fn a_command_only_gives_notice_while_another_program_reads_the_slot() {
 fn an_upgrade_only_warns_of_a_late_entry() {
     let mut world = World::without_records().after(&[Membership, Membership]);
     world.records.last_commit = Some(world.catalog().read_at.time);
-    let start = Event::Start { position: Lsn::new(1), has_checkpoint: true };
+    let start = Occasion::Start { position: Lsn::new(1), has_checkpoint: true };
     let planned = plan(&world.records, &world.catalog(), start);
-    assert_eq!(planned.notices, [Notice::Late { table: table(), entry: LateEntry::Joined, has_gap: false }]);
+    assert_eq!(planned.notices, [PlanNotice::Late { table: table(), entry: LateEntry::Joined, has_gap: false }]);
     assert_eq!(planned.gaps, []);
 }
 
 #[test]
 fn a_new_slot_has_no_backlog_to_lose() {
     let world = World::without_records().after(&[OwnSql]);
-    let planned = plan(&world.records, &world.catalog(), Event::NewSlot);
+    let planned = plan(&world.records, &world.catalog(), Occasion::NewSlot);
     let entries = Entries::from([(table().to_string(), world.catalog().outboxes[0].entries.clone())]);
     assert_eq!(planned.writes, [Write::StoreEntries(entries)]);
 }
@@ -109,11 +109,11 @@ fn an_outbox_that_the_last_instance_lacked_has_a_gap_unless_it_is_empty_or_renam
 
     let mut empty = world.catalog();
     empty.outboxes[0].details.never_had_rows = true;
-    assert_eq!(plan(&world.records, &empty, Event::Takeover).writes, [Write::AddRecord(table())]);
+    assert_eq!(plan(&world.records, &empty, Occasion::Takeover).writes, [Write::AddRecord(table())]);
 
     let mut renamed = world.records.clone();
     renamed.entries = Some(Entries::from([("public.old".to_owned(), empty.outboxes[0].entries.clone())]));
-    assert_eq!(plan(&renamed, &world.catalog(), Event::Takeover).writes, [Write::AddRecord(table())]);
+    assert_eq!(plan(&renamed, &world.catalog(), Occasion::Takeover).writes, [Write::AddRecord(table())]);
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn a_table_that_never_had_a_row_has_no_gap() {
 #[test]
 fn a_file_with_another_publication_sees_no_gap() {
     let world = World::new();
-    let mut catalog = Catalog { publications: vec!["mistyped".to_owned()], ..world.catalog() };
+    let mut catalog = CatalogFacts { publications: vec!["mistyped".to_owned()], ..world.catalog() };
     catalog.outboxes[0].entries.clear();
     assert_eq!(plan(&world.records, &catalog, INSPECTION).writes, []);
 }
@@ -212,12 +212,12 @@ fn an_incomplete_reading_names_its_obstacle() {
     let whole =
         Reading { before: world.gap().unwrap(), had_open_writer: false, remaining_rows: 0, shows_removal: false };
     let cases = [
-        (Reading { remaining_rows: 2, ..whole.clone() }, Notice::StillOpen(table(), Obstacle::RowsRemain(2))),
-        (Reading { had_open_writer: true, ..whole.clone() }, Notice::StillOpen(table(), Obstacle::OpenWriter)),
-        (whole, Notice::Closed(table())),
+        (Reading { remaining_rows: 2, ..whole.clone() }, PlanNotice::StillOpen(table(), Obstacle::RowsRemain(2))),
+        (Reading { had_open_writer: true, ..whole.clone() }, PlanNotice::StillOpen(table(), Obstacle::OpenWriter)),
+        (whole, PlanNotice::Closed(table())),
     ];
     for (reading, expected) in cases {
-        let event = Event::Delivery { readings: &[reading], is_watched: true };
+        let event = Occasion::Delivery { readings: &[reading], is_watched: true };
         assert_eq!(plan(&world.records, &world.catalog(), event).notices, [expected]);
     }
 }
@@ -234,7 +234,7 @@ fn a_warning_becomes_an_error_only_if_version_0_4_0_may_have_added_a_gap() {
 #[test]
 fn a_skip_records_the_evidence_that_it_erases() {
     let world = World::new().after(&[Kill, Logging, Logging]);
-    let writes = plan(&world.records, &world.catalog(), Event::Skip).writes;
+    let writes = plan(&world.records, &world.catalog(), Occasion::Skip).writes;
     assert!(matches!(writes[..], [Write::EndPeriod(_), Write::StoreGap { .. }]), "{writes:?}");
 }
 
@@ -263,7 +263,7 @@ fn a_check_stores_the_storage_of_a_leaf_only_if_it_has_changed() {
     let world = World::new().after(&[Relay, Relay]);
     let mut catalog = world.catalog();
     let dormant = std::collections::BTreeSet::new();
-    let check = Event::Check { previous: catalog.read_at, horizon: Some(catalog.read_at.xid), dormant: &dormant };
+    let check = Occasion::Check { previous: catalog.read_at, horizon: Some(catalog.read_at.xid), dormant: &dormant };
     let sets_storage = |write: &Write| matches!(write, Write::WatchStorage { .. });
 
     let writes = plan(&world.records, &catalog, check).writes;

@@ -16,7 +16,7 @@ pub struct Plan {
     /// The gaps that are open after the writes.
     pub gaps: Vec<OpenGap>,
     /// What the event has found or done.
-    pub notices: Vec<Notice>,
+    pub notices: Vec<PlanNotice>,
 }
 
 /// A change of the records.
@@ -80,7 +80,7 @@ pub struct Listing {
 
 /// Something that the caller reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Notice {
+pub enum PlanNotice {
     /// An outbox has changed in a way that could hide a gap.
     Changed {
         /// The outbox.

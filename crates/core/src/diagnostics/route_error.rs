@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Why a row has no record, or none yet.
 
 use super::row_error::RowError;

@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Deferred rows wait in the DLQ for their route to open, and then leave without an operator.
 //!
 //! The released causes cannot grow, so a deferred row has the cause `route` and a reason of the form

@@ -2,8 +2,8 @@
 
 use super::TableFacts;
 use crate::codes::{self, Code};
-use crate::diagnostic::Diagnostic;
-use crate::diagnostic::hint::Hint;
+use crate::problem::Diagnostic;
+use crate::problem::hint::Hint;
 use crate::util::counted::counted;
 
 const NAME_A_COLUMN: &str = "name the column that holds the insert time with outbox.time_column or --by COLUMN";

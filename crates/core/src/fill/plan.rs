@@ -1,7 +1,7 @@
 //! Chooses the rows of a fill and their order.
 
 use super::{CommitTimes, Concern, Deleted, Facts, Serial, Source, TableFacts};
-use crate::diagnostic::Diagnostic;
+use crate::problem::Diagnostic;
 use crate::rows::{Changed, Sequence};
 
 /// How a fill reads each table, and what stands against it.

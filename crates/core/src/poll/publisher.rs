@@ -28,7 +28,7 @@ use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{OnBadRow, OnClosedRoute};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::record::Record;
-use crate::router::internal::TYPE_HEADER;
+use crate::router::own_headers::TYPE_HEADER;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
 

@@ -12,9 +12,9 @@ use super::converted::ConvertedColumn;
 use super::event::Event;
 use super::extraction::Extraction;
 use super::filter::{BoundFilter, Filter};
-use super::internal::TimeZone;
 use super::options::{Missing, Options};
 use super::placement::Target;
+use super::time_zone::TimeZone;
 use super::topic::{Routes, TopicCache, uses_schema};
 use super::transform::{AttributeColumns, Columns};
 use crate::connect::column::{ColumnType, TextForm};
@@ -141,7 +141,7 @@ impl Binding {
         }
         if extensions.has_type_header {
             let column = finder.find(&extensions.type_column, Role::EVENT_TYPE).map(|(column, _)| column);
-            placed.push(Placed::Type(Arc::from(super::internal::TYPE_HEADER), column));
+            placed.push(Placed::Type(Arc::from(super::own_headers::TYPE_HEADER), column));
         }
         // No row fails because of its trace context, so only the startup checks report a missing column.
         let is_trace = |name: &str| extensions.trace_column.as_deref() == Some(name);

@@ -12,7 +12,7 @@ use crate::diagnostics::code;
 use crate::diagnostics::row_error::RowError;
 use crate::protocol::pgoutput::Cell;
 use crate::router::event::Event;
-use crate::router::internal::TimeZone;
+use crate::router::time_zone::TimeZone;
 
 /// Kafka and Connect use this value to mean "no timestamp" (`RecordBatch.NO_TIMESTAMP`).
 const NO_TIMESTAMP: i64 = -1;

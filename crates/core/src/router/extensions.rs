@@ -32,7 +32,7 @@ pub struct Extensions {
     pub requires_reference: bool,
     /// Unstable. The zone in which a `timestamp` column gives the record timestamp. Without one, it is UTC.
     #[doc(hidden)]
-    pub time_zone: Option<super::internal::TimeZone>,
+    pub time_zone: Option<super::time_zone::TimeZone>,
     /// Unstable. The column with a scheduled row's due time, which replaces an earlier record timestamp.
     #[doc(hidden)]
     pub due_column: Option<String>,
@@ -41,7 +41,7 @@ pub struct Extensions {
     pub ignored_schedule: Option<String>,
     /// Unstable. The values that are read from inside JSON columns. Each hides a column with its name.
     #[doc(hidden)]
-    pub json_fields: Vec<super::internal::JsonField>,
+    pub json_fields: Vec<super::json_field::JsonField>,
     /// Unstable. The names and values of the headers that every record gets.
     #[doc(hidden)]
     pub constant_headers: Vec<(String, String)>,
@@ -57,13 +57,13 @@ pub struct Extensions {
     /// Unstable. The column or JSON field that holds an event's type.
     #[doc(hidden)]
     pub type_column: String,
-    /// Unstable. Whether each record gets the [header](super::internal::TYPE_HEADER) with its event's type.
+    /// Unstable. Whether each record gets the [header](super::own_headers::TYPE_HEADER) with its event's type.
     #[doc(hidden)]
     pub has_type_header: bool,
     /// Unstable. Whether rows are ordered and parked by their key alone.
     #[doc(hidden)]
     pub orders_across_topics: bool,
-    /// Unstable. Whether each record gets the [mark](super::internal::unique_id) of a unique event ID.
+    /// Unstable. Whether each record gets the [mark](super::own_headers::unique_id) of a unique event ID.
     #[doc(hidden)]
     pub id_is_unique: bool,
     /// Unstable. The configured table, unless it is a pattern. The stream can use a former name.
@@ -74,5 +74,5 @@ pub struct Extensions {
     pub option_keys: Vec<(&'static str, &'static str)>,
     /// Unstable. Only the rows that pass all these filters are published.
     #[doc(hidden)]
-    pub filters: Vec<super::internal::Filter>,
+    pub filters: Vec<super::filter::Filter>,
 }

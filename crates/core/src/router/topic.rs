@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Maps the value of the route column to a topic name, and caches the results.
 
 use std::collections::BTreeMap;

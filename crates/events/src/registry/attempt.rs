@@ -9,8 +9,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use walpost_core::diagnostics::code;
+use walpost_core::diagnostics::route_error::RouteError;
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::RouteError;
 use walpost_core::record::Record;
 use walpost_core::router::transform::Attributes;
 

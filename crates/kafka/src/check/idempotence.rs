@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
 
 use rdkafka::producer::Producer as _;
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use walpost_core::internal::codes;
+use walpost_core::codes;
 
 use super::check_topic;
 use crate::client::Client;

@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 
 use super::topic_configs::{self, alter_command, subject_of, value_of};
 use crate::settings::Settings;
@@ -68,7 +70,7 @@ pub async fn too_old_for_transactions(settings: &Settings, topics: &[String]) ->
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::internal::Severity;
+    use walpost_core::diagnostics::finding::Severity;
 
     use super::*;
     use crate::settings::Limits;

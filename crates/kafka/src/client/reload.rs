@@ -10,8 +10,9 @@ use std::time::Duration;
 use rdkafka::producer::Producer as _;
 use tokio::time::{Instant, sleep_until};
 
-use walpost_core::internal::lasting::{self, Lifetime, raise};
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, raise};
 
 use crate::client::{Client, creation_error_message};
 use crate::settings::Settings;

@@ -23,11 +23,13 @@ use std::time::{Duration, Instant};
 use ended::Ended;
 pub(super) use entry::{Details, DocumentInfo, Entry};
 use tracing::warn;
+use walpost_core::codes;
 use walpost_core::dlq::admin::{CauseKind, State, Unreadable};
 use walpost_core::dlq::{Conclusion, DeadLetterId, Inventory, Parked, ParkingKey, Request, TableNames};
-use walpost_core::internal::lasting::{Lifetime, raise};
-use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::position::Place;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::time::Timestamp;
 
 use super::format;

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
-use walpost_core::internal::hint::command;
+use walpost_core::problem::hint::command;
 use walpost_core::record::Record;
 
 use super::index::PriorState;

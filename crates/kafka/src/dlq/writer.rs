@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::internal::hint::command;
 use walpost_core::port::{Delivery, Refusal, Sink as _, Ticket};
+use walpost_core::problem::hint::command;
 use walpost_core::record::Record;
 
 use crate::client::run_in_background;

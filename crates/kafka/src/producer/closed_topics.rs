@@ -5,7 +5,7 @@
 
 use rdkafka::producer::Producer as _;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::internal::deferral;
+use walpost_core::dlq::deferral;
 use walpost_core::port::Delivery;
 
 use super::Producer;

@@ -1,8 +1,8 @@
 //! Converts a record for the client, and rejects records that can never be sent.
 
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::internal::topic_name;
 use walpost_core::record::Record;
+use walpost_core::util::topic_name;
 
 use crate::client::classify::{self, Undelivered};
 use crate::client::message::Message;

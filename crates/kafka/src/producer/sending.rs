@@ -7,10 +7,12 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::internal::lasting::{self, Lifetime, raise};
-use walpost_core::internal::{Finding, Severity, codes};
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::port::{Refusal, Ticket};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, raise};
 use walpost_core::record::Record;
 
 use super::batching::{Batch, Entry, FIRST_CLIENT, Partitions};

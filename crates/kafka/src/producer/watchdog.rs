@@ -14,8 +14,8 @@ use rdkafka::producer::Producer as _;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
-use walpost_core::internal::Finding;
-use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 
 use super::batching::FIRST_CLIENT;
 use super::{Producer, Purge};

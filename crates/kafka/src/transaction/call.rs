@@ -8,7 +8,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::internal::hint::command;
+use walpost_core::problem::hint::command;
 
 use crate::client::{Client, classify};
 use crate::internal_topic;

@@ -17,7 +17,8 @@
 use std::time::{Duration, Instant};
 
 use rdkafka::producer::Producer as _;
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
 
 use crate::client::Client;
 use crate::settings::Settings;

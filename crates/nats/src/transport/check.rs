@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_sink::{
     ErrorKind, SHORT_RETENTION_SECONDS, SendError, Servers, blocked, closed_route, is_older, unsafe_setting, untested,
 };

@@ -1,8 +1,10 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Turns an inspection into findings, each with a remedy. [`super::preflight`] returns them as the released type.
 
 mod bypass;
 mod coverage;
-mod failover;
+pub mod failover;
 mod row_movement;
 mod tables;
 
@@ -11,8 +13,9 @@ pub use coverage::{Change, Coverage};
 pub(crate) use failover::failover_unsupported;
 pub use failover::{failover, patroni, synchronous_name};
 pub use tables::{filters, heirs, unreferable};
-use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::{Finding, Hint};
+use walpost_core::codes::{self, Code};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 
@@ -224,7 +227,7 @@ fn denied(code: Code, name: &str, table: &OwnTable, role: &Role) -> Option<Findi
 /// If a publication is missing, PostgreSQL 18 only logs a warning and sends nothing. Earlier versions end the stream at
 /// the first row. `missing` lists the outboxes whose tables do not exist.
 #[must_use]
-pub fn gap(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<Finding> {
+pub fn unpublished_outbox(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<Finding> {
     let finding = match first_unpublished(publications, subject)? {
         Absent::Publication(name) => return Some(no_publication(name, &[], Some(subject))),
         Absent::Outbox(table) if missing.contains(table) => {

@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use tokio_postgres::types::PgLsn;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::diagnostics::text_finding::TextFinding;
 
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
@@ -87,8 +87,8 @@ pub async fn look(session: &Session, slot: &SlotName) -> Result<Failover, Error>
 
 /// Returns the problems with the failover configuration. `is_enabled` is the value of `source.failover`.
 #[must_use]
-pub fn findings(found: &Failover, is_enabled: bool) -> Vec<Finding> {
-    walpost_core::internal::released(super::checks::failover(found, is_enabled))
+pub fn findings(found: &Failover, is_enabled: bool) -> Vec<TextFinding> {
+    walpost_core::problem::finding::released(super::checks::failover(found, is_enabled))
 }
 
 /// Returns the replication command that turns a slot into a failover slot.

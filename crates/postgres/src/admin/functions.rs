@@ -1,8 +1,13 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Checks that the role may call the system functions that walpost uses. A hardened server revokes some of them.
 //!
 //! The server checks the privilege for each function that a statement names, even in a branch that it does not take.
 
-use walpost_core::internal::{Finding, Hint, Severity, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};

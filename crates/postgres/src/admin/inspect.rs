@@ -10,7 +10,8 @@ mod insert_path;
 mod locks;
 mod publication;
 mod server;
-pub(crate) mod table;
+#[doc(hidden)]
+pub mod table;
 #[doc(hidden)]
 pub mod unique_indexes;
 

@@ -1,6 +1,6 @@
 //! Recognises a server that Patroni manages. Patroni drops inactive slots that its configuration does not list.
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::diagnostics::text_finding::TextFinding;
 
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
@@ -24,7 +24,7 @@ pub async fn is_present(session: &Session) -> Result<bool, Error> {
 ///
 /// # Errors
 /// The session has ended.
-pub async fn finding(session: &Session, slot: &SlotName) -> Result<Option<Finding>, Error> {
+pub async fn finding(session: &Session, slot: &SlotName) -> Result<Option<TextFinding>, Error> {
     Ok(is_present(session).await?.then(|| super::checks::patroni(slot).into()))
 }
 

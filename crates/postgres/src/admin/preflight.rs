@@ -3,8 +3,11 @@
 //! These checks do no I/O: [`findings`] uses only what [`crate::admin::inspect`] has read. `walpost_core::wal::startup`
 //! decides separately whether the slot and the checkpoint allow a start.
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::{Hint, codes, released};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::text_finding::TextFinding;
+use walpost_core::problem::finding::released;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use super::checks;
@@ -13,31 +16,31 @@ use super::inspect::{InsertPath, InspectedTable, Inspection, Publication, Role, 
 
 /// Returns all findings for an inspection, the most severe first.
 #[must_use]
-pub fn findings(inspection: &Inspection, subject: &Subject) -> Vec<Finding> {
+pub fn findings(inspection: &Inspection, subject: &Subject) -> Vec<TextFinding> {
     released(checks::findings(inspection, subject))
 }
 
 /// Reports a database encoding whose text may not convert to UTF-8.
 #[must_use]
-pub fn encoding(name: &str) -> Option<Finding> {
+pub fn encoding(name: &str) -> Option<TextFinding> {
     checks::encoding(name).map(Into::into)
 }
 
 /// Reports a role that cannot replicate.
 #[must_use]
-pub fn no_replication(role: &Role) -> Option<Finding> {
+pub fn no_replication(role: &Role) -> Option<TextFinding> {
     checks::no_replication(role).map(Into::into)
 }
 
 /// Reports the first outbox whose rows a relay that has run before would skip.
 #[must_use]
-pub fn gap(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<Finding> {
-    checks::gap(publications, missing, subject).map(Into::into)
+pub fn gap(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<TextFinding> {
+    checks::unpublished_outbox(publications, missing, subject).map(Into::into)
 }
 
 /// Like [`gap`], for a relay that has not run yet.
 #[must_use]
-pub fn unprepared(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<Finding> {
+pub fn unprepared(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<TextFinding> {
     checks::unprepared(publications, missing, subject).map(Into::into)
 }
 
@@ -49,19 +52,19 @@ pub fn meant_or(name: &str, known: &[String], key: &str, remedy: &str) -> String
 
 /// Warns about the tables that inherit from an outbox, and are not outboxes themselves.
 #[must_use]
-pub fn heirs(tables: &[InspectedTable]) -> Vec<Finding> {
+pub fn heirs(tables: &[InspectedTable]) -> Vec<TextFinding> {
     released(checks::heirs(tables))
 }
 
 /// Reports an outbox whose rows a dead letter cannot reference.
 #[must_use]
-pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> Option<Finding> {
+pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> Option<TextFinding> {
     checks::unreferable(inspected, publications).map(Into::into)
 }
 
 /// Returns a note for each row filter on an outbox.
 #[must_use]
-pub fn filters(publications: &[Publication], subject: &Subject) -> Vec<Finding> {
+pub fn filters(publications: &[Publication], subject: &Subject) -> Vec<TextFinding> {
     released(checks::filters(publications, subject))
 }
 
@@ -79,7 +82,7 @@ pub struct Bypass {
     /// A stable name for the kind of bypass, for the log.
     pub code: &'static str,
     /// The description and the remedy.
-    pub finding: Finding,
+    pub finding: TextFinding,
 }
 
 impl Bypass {

@@ -1,6 +1,8 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! The changes that `walpost init --alter-publication` makes to a publication that is in use.
 
-use walpost_core::internal::Hint;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use super::inspect::Publication;

@@ -1,6 +1,6 @@
 //! Builds the publication statements that `init` runs and that preflight findings suggest.
 
-use walpost_core::internal::Hint;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};

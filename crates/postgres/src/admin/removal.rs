@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Finds and deletes the progress that one relay has stored in its database.
 
 use super::inspect;

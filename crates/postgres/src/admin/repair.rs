@@ -13,7 +13,7 @@
 use std::sync::LazyLock;
 
 use tokio_postgres::Row;
-use walpost_core::internal::fill::Counts;
+use walpost_core::fill::Counts;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
@@ -22,8 +22,8 @@ use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
-pub use crate::snapshot::gap::Tally;
-use crate::snapshot::gap::{GapTable, tally_of};
+pub use crate::snapshot::fill_scan::Tally;
+use crate::snapshot::fill_scan::{FillTable, tally_of};
 use crate::snapshot::{Table, Time};
 
 /// Which commit timestamps the server has.
@@ -146,12 +146,12 @@ pub async fn has_commit_timestamps(session: &Session) -> Result<bool, Error> {
 /// # Errors
 /// The session has ended, or the table cannot be read.
 pub async fn tally(session: &Session, table: &Table, id: &str, since: Timestamp) -> Result<Tally, Error> {
-    let mut gap = GapTable::new(table.clone(), since);
+    let mut gap = FillTable::new(table.clone(), since);
     gap.columns.id = table.columns.iter().any(|column| column.name == id).then(|| id.to_owned());
     Ok(tally_of(&count(session, &gap).await?))
 }
 
-async fn count(session: &Session, gap: &GapTable) -> Result<Counts, Error> {
+async fn count(session: &Session, gap: &FillTable) -> Result<Counts, Error> {
     let scan = gap.scan(session).await?;
     Ok(if gap.table.time == Time::Commit { scan.by_commit } else { scan.by_column })
 }
@@ -168,7 +168,7 @@ pub async fn reordered_rows(
     reference: &str,
     since: Timestamp,
 ) -> Result<i64, Error> {
-    let mut gap = GapTable::new(table.clone(), since);
+    let mut gap = FillTable::new(table.clone(), since);
     gap.columns.key = Some(key.to_owned());
     gap.columns.reference = Some(reference.to_owned());
     Ok(count(session, &gap).await?.contradicted)

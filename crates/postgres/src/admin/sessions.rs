@@ -1,6 +1,9 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Reads who is connected, and how many connections a role may have.
 
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
 
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;

@@ -13,8 +13,9 @@ mod names;
 use std::fmt;
 
 use names::StandbyNames;
-use walpost_core::diagnostics::finding as released;
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::text_finding::TextFinding;
+use walpost_core::problem::finding::Finding;
 
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
@@ -170,7 +171,7 @@ pub(crate) fn wildcard_finding(setting: &str) -> Option<Finding> {
 ///
 /// # Errors
 /// The session has ended.
-pub async fn name_finding(session: &Session) -> Result<Option<released::Finding>, Error> {
+pub async fn name_finding(session: &Session) -> Result<Option<TextFinding>, Error> {
     Ok(listed_name(session).await?.map(Into::into))
 }
 

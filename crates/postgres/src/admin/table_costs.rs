@@ -1,8 +1,12 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Suggests the changes that make a large outbox as cheap as a new reference table.
 
 use std::sync::LazyLock;
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use crate::catalog_sql::{for_each_table, partition_tree};

@@ -1,6 +1,8 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Reads the server's timeline history, as far as the role may. Only a replication connection can request it.
 
-use walpost_core::internal::codes;
+use walpost_core::codes;
 use walpost_core::position::Timeline;
 use walpost_core::wal::startup::ServerState;
 

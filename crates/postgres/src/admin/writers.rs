@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Reads the settings of the roles that write to an outbox.
 
 use walpost_core::table::TableName;

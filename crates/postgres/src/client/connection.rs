@@ -10,13 +10,15 @@ mod keywords;
 mod parameters;
 mod parse;
 mod passfile;
-pub(crate) mod password;
+#[doc(hidden)]
+pub mod password;
 pub(crate) mod require_auth;
 mod service;
 pub(crate) mod tls_options;
 pub(crate) mod unreachable;
 mod url;
-pub(crate) mod url_reload;
+#[doc(hidden)]
+pub mod url_reload;
 
 use std::fmt;
 use std::net::IpAddr;

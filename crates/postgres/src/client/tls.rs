@@ -19,7 +19,7 @@ use openssl::x509::X509VerifyResult;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_openssl::SslStream;
 
-use walpost_core::internal::codes;
+use walpost_core::codes;
 
 use crate::client::connection::tls_options::{Files, Roots};
 use crate::client::connection::{ConnectionSettings, TlsMode};

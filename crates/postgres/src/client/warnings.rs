@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use walpost_core::internal::Finding;
-use walpost_core::internal::codes::Code;
-use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::codes::Code;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 
 /// Reports a setting that is ignored, or that weakens each connection.
 pub(crate) fn weak_setting(code: Code, message: &str) {

@@ -1,7 +1,7 @@
 //! Applies the writes of a plan in one transaction.
 
 use serde::Serialize;
-use walpost_core::internal::continuity::{Range, Write};
+use walpost_core::continuity::{Range, Write};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 

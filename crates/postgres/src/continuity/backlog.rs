@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use walpost_core::internal::continuity::{Backlog, PublicationEntry};
+use walpost_core::continuity::{Backlog, PublicationEntry};
 
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;

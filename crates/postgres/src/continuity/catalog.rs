@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use tokio_postgres::Row;
-use walpost_core::internal::continuity::{
-    Details, FormerTable, Leaf, Moment, OutboxFacts, PublicationEntry, Records, leaves_to_inspect,
+use walpost_core::continuity::{
+    Details, FormerTable, Leaf, OutboxFacts, PublicationEntry, Records, ServerPoint, leaves_to_inspect,
 };
 use walpost_core::table::TableName;
 
@@ -48,9 +48,9 @@ SELECT id, (CASE WHEN pg_stat_get_tuples_inserted(id) = 0 THEN pg_relation_size(
 FROM unnest($1::oid[], $2::int8[], $3::int8[]) AS leaf(id, rewriter, creator)";
 
 /// Returns the current moment.
-pub async fn moment(session: &Session) -> Result<Moment, Error> {
+pub async fn moment(session: &Session) -> Result<ServerPoint, Error> {
     let row = session.query_one_prepared(MOMENT, &[]).await?;
-    Ok(Moment { time: field::<ServerTime>(&row, "time")?.0, xid: field(&row, "xid")? })
+    Ok(ServerPoint { time: field::<ServerTime>(&row, "time")?.0, xid: field(&row, "xid")? })
 }
 
 /// Reads the facts about each table, apart from its bypasses and its configuration. This takes no lock on them.

@@ -4,14 +4,14 @@
 //! it, and its transaction is not older than the last check before the gap. An update or a rewrite only makes a row look
 //! newer, so it cannot hide one.
 
-use walpost_core::internal::continuity::{Gap, Leaf};
+use walpost_core::continuity::{Gap, Leaf};
 
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 use crate::json_fields::{event_id, expression};
 use crate::retention::proof::Proof;
 use crate::snapshot::Table;
-use crate::snapshot::gap::GapTable;
+use crate::snapshot::fill_scan::FillTable;
 use crate::snapshot::stored::RowQuery;
 use crate::xid;
 
@@ -47,7 +47,7 @@ impl GapRows {
     }
 
     /// Counts the rows that this fill does not select, or without one all of them.
-    pub async fn count_outside(&self, session: &Session, fill: Option<&GapTable>) -> Result<u64, Error> {
+    pub async fn count_outside(&self, session: &Session, fill: Option<&FillTable>) -> Result<u64, Error> {
         let mut conditions = vec![self.condition()];
         conditions.extend(fill.map(|fill| format!("({}) IS NOT TRUE", fill.selects_at_least())));
         let count: i64 =

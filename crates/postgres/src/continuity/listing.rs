@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use walpost_core::internal::continuity::{Leaf, Listing, Moment, OutboxFacts, Period, Range, Records};
+use walpost_core::continuity::{Leaf, Listing, OutboxFacts, Period, Range, Records, ServerPoint};
 use walpost_core::table::TableName;
 
 use super::RecordStore;
@@ -47,7 +47,7 @@ pub struct Lister<'a> {
     /// The column for the `id` header.
     pub id_column: &'a str,
     /// When the facts about the outbox were read.
-    pub checked_at: Moment,
+    pub checked_at: ServerPoint,
     /// No leaf is read after this time.
     pub deadline: Option<Instant>,
     /// Whether the relay has had no range of this outbox before.

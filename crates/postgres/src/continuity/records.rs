@@ -2,16 +2,16 @@
 
 use serde::de::DeserializeOwned;
 use tokio_postgres::Row;
-use walpost_core::internal::continuity::{Period, Records};
+use walpost_core::continuity::{Period, Records};
 
 use super::{DELETES, ENTRIES, FORMAT_VERSION};
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_literal};
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field, lsn, table_name};
-use crate::horizon;
 use crate::objects::RelayTable;
-use crate::outbox_records::OutboxRecords;
+use crate::own_records::horizon;
+use crate::own_records::outbox_records::OutboxRecords;
 use crate::retention::stored_ranges::stored_ranges;
 
 const PERIODS: &str = "

@@ -1,9 +1,11 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! The queries about deferred rows that run outside the relay's store.
 
 use std::time::Duration;
 
 use tokio_postgres::Row;
-use walpost_core::internal::deferral::{SEPARATOR, UNLISTED_PREFIX};
+use walpost_core::dlq::deferral::{SEPARATOR, UNLISTED_PREFIX};
 use walpost_core::table::TableName;
 
 use super::statements::{HAS_FAILED, IS_DEFERRED, IS_OPEN};

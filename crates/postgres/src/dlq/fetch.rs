@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Reads the outbox row that a dead letter references.
 //!
 //! The row is encoded as pgoutput would send it: the same columns in the same order, each formatted by its type's
@@ -7,7 +9,7 @@
 //! A missing table, column or privilege is returned as the reason why this entry cannot be replayed. It is not an
 //! [`Error`], because entries of other tables can still be replayed.
 
-pub(crate) mod ahead;
+pub mod ahead;
 
 use std::collections::HashMap;
 use std::future::poll_fn;

@@ -13,15 +13,19 @@ use std::time::{Duration, Instant};
 
 use tokio_postgres::Row;
 use tokio_postgres::types::{PgLsn, ToSql};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::dlq::TableNames;
 use walpost_core::dlq::admin::FOLLOWS;
+use walpost_core::dlq::deferral::Deferral;
+use walpost_core::dlq::probes::Probes;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request};
-use walpost_core::internal::deferral::{Deferral, Probes};
-use walpost_core::internal::lasting::{self, Lifetime, log_finding, raise};
-use walpost_core::internal::{Finding, Hint, codes, counted};
 use walpost_core::port::DeadLetters;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding, raise};
 use walpost_core::table::TableName;
+use walpost_core::util::counted::counted;
 
 use self::clearing::FailedQueues;
 use super::parked::{self, KeyEntries};

@@ -5,7 +5,7 @@ use super::without_schema;
 /// What a relay needs on each of its tables.
 pub(crate) const READ_AND_WRITE: &str = "SELECT, INSERT, UPDATE, DELETE";
 
-/// Lets a relay advance a [sequence](crate::sequences) that a move has left behind.
+/// Lets a relay advance a [sequence](crate::own_records::sequences) that a move has left behind.
 pub(crate) const ADVANCE_SEQUENCE: &str = "SELECT, UPDATE";
 
 /// The table in which `walpost.enqueue` keeps the last number of each aggregate. The function's SQL creates it.
@@ -30,23 +30,23 @@ pub enum RelayTable {
     Coverage,
     /// The leases of poll mode, and its instances.
     Leases,
-    /// See [`horizon`](crate::horizon).
+    /// See [`horizon`](crate::own_records::horizon).
     Horizon,
     /// The ranges of transaction IDs whose rows are proven to be published.
     CoverageRange,
-    /// See [`destination`](crate::destination).
+    /// See [`destination`](crate::own_records::destination).
     Destination,
-    /// See [`erased`](crate::erased).
+    /// See [`erased`](crate::own_records::erased).
     Erased,
-    /// See [`history`](crate::history).
+    /// See [`history`](crate::own_records::history).
     History,
-    /// See [`origin`](crate::origin).
+    /// See [`origin`](crate::own_records::origin).
     Origin,
-    /// See [`statistics`](crate::statistics).
+    /// See [`statistics`](crate::own_records::statistics).
     Statistics,
-    /// See [`dropped`](crate::dropped).
+    /// See [`dropped`](crate::own_records::dropped).
     Dropped,
-    /// See [`publisher`](crate::publisher).
+    /// See [`publisher`](crate::own_records::publisher).
     Publisher,
 }
 

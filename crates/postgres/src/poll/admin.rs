@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use walpost_core::continuity::Period;
 use walpost_core::dlq::admin::{CauseKind, Filter, State, TimeBound};
-use walpost_core::internal::continuity::Period;
 use walpost_core::poll::BUCKETS;
 
 use super::sql::{NO_SORT, Sql, array};
@@ -13,7 +13,7 @@ use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::long_reads;
 use crate::client::sql::{Session, TextRow};
-use crate::history::deletes::DeleteRecorder;
+use crate::own_records::history::deletes::DeleteRecorder;
 use crate::xid;
 
 /// Matches the messages that report a closed topic.

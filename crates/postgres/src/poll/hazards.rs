@@ -1,7 +1,11 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Finds the ways in which a polled table can lose or delay events without any error.
 
+use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use super::PolledTable;

@@ -1,6 +1,8 @@
 //! Finds the reasons why a table's IDs may not grow in the order of its inserts, which poll mode relies on.
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 
 use super::PolledTable;
 use super::sql::{Sql, oid_of, with_partitions};

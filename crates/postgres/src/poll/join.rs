@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Keeps an instance from polling beside one whose settings would make them lose or reorder events.
 
 use std::collections::BTreeMap;

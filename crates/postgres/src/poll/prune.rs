@@ -10,7 +10,7 @@ use super::sql::{Sql, array};
 use crate::client::error::Error;
 use crate::client::long_reads;
 use crate::client::sql::{FINISH_WITHOUT_CLIENT, Results, Session, field};
-use crate::history::deletes::DeleteRecorder;
+use crate::own_records::history::deletes::DeleteRecorder;
 use crate::retention::Removed;
 
 /// A batch ends with the row that brings its JSON to this size.

@@ -1,7 +1,11 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Reads the evidence that unsent rows were removed: the records of the reference table's triggers, or the statistics.
 
 use serde::{Deserialize, Serialize};
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 
 use super::PolledTable;
 use super::sql::{Sql, oid_of};
@@ -9,7 +13,7 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
 use crate::objects::RelayTable;
-use crate::statistics::RESET_AT;
+use crate::own_records::statistics::RESET_AT;
 
 /// The sent rows of a larger table are estimated instead of counted.
 const MAX_COUNTED_BYTES: u64 = 64 << 20;

@@ -6,7 +6,7 @@
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::dlq::OnBadRow;
 use walpost_core::poll::BUCKETS;
-use walpost_core::router::internal::Source;
+use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 

@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Compares and writes time columns, which may hold local time.
 //!
 //! The sessions run in UTC, so a `timestamp` column without a configured zone needs no conversion.

@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Reads from the catalog what shows whether rows could enter a table or partition without passing through the stream.
 //!
 //! These queries take no lock on the outbox.
@@ -5,7 +7,7 @@
 use std::sync::LazyLock;
 
 use tokio_postgres::Row;
-use walpost_core::internal::continuity::Leaf;
+use walpost_core::continuity::Leaf;
 use walpost_core::table::TableName;
 
 use crate::catalog_sql::for_each_table;

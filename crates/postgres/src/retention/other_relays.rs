@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Finds the rows that other relays on the same table still need.
 
 use std::collections::BTreeMap;
@@ -15,9 +17,10 @@ use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
 use crate::dlq::text;
 use crate::objects::RelayTable;
+use crate::own_records::statistics::Statistics;
+use crate::own_records::{horizon, origin};
 use crate::snapshot::Table;
-use crate::statistics::Statistics;
-use crate::{horizon, origin, xid};
+use crate::xid;
 
 // A period's setup starts with the name of the slot.
 const WITH_PERIOD: &str = "

@@ -1,6 +1,7 @@
 //! Maintains the daily partitions of an outbox that `walpost init --with-outbox --partitioned` has created.
 
-pub(crate) mod upkeep;
+#[doc(hidden)]
+pub mod upkeep;
 
 use tokio_postgres::Row;
 use walpost_core::table::TableName;

@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Builds the SQL condition that a row was inserted while the relay followed its table.
 //!
 //! The time column only decides when a row expires. The proof that it was published rests on its transaction ID
@@ -20,8 +22,8 @@
 
 use std::ops;
 
-use walpost_core::internal::continuity::{OutboxFacts, Period, Range, Records};
-use walpost_core::internal::rows::Reason;
+use walpost_core::continuity::{OutboxFacts, Period, Range, Records};
+use walpost_core::rows::Reason;
 
 use super::event_id;
 use super::range::Ranges;

@@ -1,10 +1,12 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Counts and removes the expired rows of one outbox that are proven to be published.
 
-pub(crate) mod batch;
-pub(crate) mod expired;
+pub mod batch;
+pub mod expired;
 
-use walpost_core::internal::continuity::{self, OutboxFacts};
-use walpost_core::internal::rows::{Facts, Reason, State};
+use walpost_core::continuity::{self, OutboxFacts};
+use walpost_core::rows::{Facts, Reason, State};
 use walpost_core::time::Timestamp;
 
 use super::coverage::Period;
@@ -18,8 +20,8 @@ use crate::bounds::Bounds;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Results, Session, field};
-use crate::history::deletes::PRUNE_LOCK;
-use crate::horizon;
+use crate::own_records::history::deletes::PRUNE_LOCK;
+use crate::own_records::horizon;
 use crate::row_state::StateSql;
 use crate::snapshot::{Table, Time};
 use crate::xid;

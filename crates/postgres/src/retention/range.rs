@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Builds the SQL condition that some [`Range`] has a row.
 //!
 //! The server plans a statement's conditions once for each partition. A condition with a branch for each partition
@@ -10,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use walpost_core::internal::continuity::Range;
+use walpost_core::continuity::Range;
 use walpost_core::time::Timestamp;
 
 use crate::bounds::{MAX_LEAVES, array};

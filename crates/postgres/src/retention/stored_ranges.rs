@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use tokio_postgres::Row;
-use walpost_core::internal::continuity::Range;
+use walpost_core::continuity::Range;
 
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;

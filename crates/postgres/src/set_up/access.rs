@@ -1,12 +1,14 @@
 //! Finds out who can read the relay's tables.
 
-pub(crate) mod foreign_code;
-pub(crate) mod web_roles;
+pub mod foreign_code;
+pub mod web_roles;
 
 use std::fmt;
 
 use tokio_postgres::Row;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use super::facts::owners::name_arrays;

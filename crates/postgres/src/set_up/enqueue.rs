@@ -1,10 +1,10 @@
 //! Adapts the function `walpost.enqueue` to an outbox table, in either mode.
 
 mod insert;
-pub(crate) mod installed;
-pub(crate) mod stale;
+pub mod installed;
+pub mod stale;
 
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 
 use self::insert::Insert;

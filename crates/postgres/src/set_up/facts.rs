@@ -6,9 +6,9 @@ pub(super) mod schema;
 
 use std::collections::BTreeMap;
 
-use walpost_core::internal::Diagnostic;
-use walpost_core::internal::Finding;
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;
 
@@ -22,7 +22,7 @@ use crate::admin::inspect::{self, InspectedTable, OutboxSubject, Publication, Ro
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 use crate::objects::{Functions, RelayTable};
-use crate::outbox_records::OutboxRecords;
+use crate::own_records::outbox_records::OutboxRecords;
 
 /// The first version that walpost supports.
 pub(super) const FIRST_VERSION: i32 = 140_000;

@@ -11,8 +11,11 @@ mod slot;
 #[cfg(test)]
 mod tests;
 
-use walpost_core::internal::codes::Code;
-use walpost_core::internal::{Finding, Hint, Severity, codes};
+use walpost_core::codes;
+use walpost_core::codes::Code;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use self::ownership::Ownership;

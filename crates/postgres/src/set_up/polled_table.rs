@@ -1,8 +1,9 @@
 //! Builds the SQL of the tables that poll mode can create, and of the indexes that every polled table needs.
 
 use sha2::{Digest as _, Sha256};
+use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::internal::{Finding, codes};
+use walpost_core::problem::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
 
 use super::script::comment;
 use super::{Action, Step};
@@ -13,7 +14,7 @@ use crate::objects::functions::ENQUEUE;
 use crate::objects::outboxes::{BLOCKING_INDEX, ID_INDEX, READY_INDEX, TIMED_INDEX, TRIGGERS};
 use crate::objects::tables::EVENT_NUMBERS;
 use crate::objects::{Functions, Object, RelayTable};
-use crate::sequences::has_event_numbers;
+use crate::own_records::sequences::has_event_numbers;
 
 /// Lists walpost's objects in its schema, the objects elsewhere that depend on them, and the other objects in that schema.
 ///

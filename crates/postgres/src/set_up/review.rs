@@ -1,6 +1,7 @@
 //! Checks, before `init` changes anything, that a relay could run on the result.
 
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
 use walpost_core::table::description::{ColumnDescription, Description};
 
 use super::Facts;

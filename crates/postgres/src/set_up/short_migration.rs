@@ -6,7 +6,7 @@
 //! and no question mark, which Knex would replace. Each statement ends with a semicolon at the end of a line, and no
 //! other line does, so a script can split it for a driver that takes one statement at a time.
 
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_core::table::TableName;
 
 use super::polled_table::NewTable;

@@ -86,7 +86,7 @@ pub struct WalSource {
     pub definitions: Vec<(TableName, String)>,
     /// Whether new outboxes are partitioned by day.
     pub is_partitioned: bool,
-    /// The outboxes to [record](crate::outbox_records).
+    /// The outboxes to [record](crate::own_records::outbox_records).
     pub records: Option<Records>,
 }
 

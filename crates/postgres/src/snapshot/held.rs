@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Keeps the rows of a gap on the server, in one held cursor for each table.
 //!
 //! The server stores a cursor's rows when its transaction commits. So a fill needs one connection however many tables
@@ -14,7 +16,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
-use super::gap::{GapScan, GapTable};
+use super::fill_scan::{FillScan, FillTable};
 use super::reader::{TableReader, begin};
 use super::{Rows, SkippedRows, Table};
 use crate::client::connection::{ConnectionSettings, Endpoint};
@@ -52,7 +54,7 @@ pub struct HeldRows {
     session: Arc<Session>,
     tables: Vec<Table>,
     /// The counts of each table, which are the first row of its cursor.
-    pub scans: Vec<GapScan>,
+    pub scans: Vec<FillScan>,
 }
 
 impl HeldRows {
@@ -65,7 +67,7 @@ impl HeldRows {
         connection: &ConnectionSettings,
         endpoint: &Endpoint,
         snapshot: &str,
-        gaps: &[GapTable],
+        gaps: &[FillTable],
     ) -> Result<Result<Self, TableName>, Error> {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
         let shares = gaps.len().div_ceil(TABLES_WITH_FULL_WORK_MEM).max(1);
@@ -84,7 +86,7 @@ impl HeldRows {
             session
                 .execute_batch(&format!("DECLARE gap_{index} SCROLL CURSOR WITH HOLD FOR {}; COMMIT", gap.query()))
                 .await?;
-            scans.push(GapScan::read(&session, &format!("FETCH FIRST FROM gap_{index}")).await?);
+            scans.push(FillScan::read(&session, &format!("FETCH FIRST FROM gap_{index}")).await?);
         }
         Ok(Ok(Self { session: Arc::new(session), scans, tables: gaps.iter().map(|gap| gap.table.clone()).collect() }))
     }

@@ -14,7 +14,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Begin, Commit, Message, Relation};
 use walpost_core::time::Timestamp;
 
-use super::gap::GapTable;
+use super::fill_scan::FillTable;
 use super::held::HeldRows;
 use super::reader::{Row, TableReader, insert};
 use super::{Table, encoded, place_of};
@@ -119,7 +119,7 @@ impl Rows {
         skipped: BTreeSet<Identity>,
         dead_lettered: Arc<SkippedRows>,
     ) -> Result<(Self, oneshot::Receiver<Lsn>), Error> {
-        let gaps: Vec<GapTable> = tables.iter().map(|table| GapTable::new(table.clone(), since)).collect();
+        let gaps: Vec<FillTable> = tables.iter().map(|table| FillTable::new(table.clone(), since)).collect();
         match HeldRows::read(connection, endpoint, snapshot, &gaps).await? {
             Ok(held) => Ok(held.rows(since, skipped, dead_lettered)),
             Err(table) => {

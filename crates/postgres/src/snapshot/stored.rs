@@ -1,7 +1,9 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Reads the rows of a table or an archive, each with its delivery state and its place in the order of the events.
 
-use walpost_core::internal::rows::Reason;
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
+use walpost_core::rows::Reason;
 use walpost_core::time::Timestamp;
 
 use super::comparison::Comparison;

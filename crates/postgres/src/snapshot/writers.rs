@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Finds out what the transactions of some rows show about their order.
 
 use super::Table;

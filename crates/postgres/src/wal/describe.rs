@@ -30,7 +30,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Type};
 use walpost_core::port::Describe;
 use walpost_core::table::description::{ColumnDescription, Description, TypeDescription, TypeKind};
-use walpost_core::wal::internal::{NameLookup, NameRequest};
+use walpost_core::table::name_lookup::{NameLookup, NameRequest};
 
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;

@@ -1,9 +1,13 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Creates a replication slot, and reads its state.
 
 use std::time::Duration;
 
 use tokio_postgres::Row;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::{SlotKind, SlotState};
 
 use crate::client::error::Error;

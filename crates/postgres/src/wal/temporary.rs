@@ -1,8 +1,11 @@
 //! Reads the WAL through a temporary slot, which disturbs no relay and disappears with its session.
 
-pub(crate) mod follower;
-pub(crate) mod scan;
-pub(crate) mod unreadable;
+#[doc(hidden)]
+pub mod follower;
+#[doc(hidden)]
+pub mod scan;
+#[doc(hidden)]
+pub mod unreadable;
 
 use bytes::Bytes;
 

@@ -7,7 +7,7 @@ use amq_protocol::protocol::AMQPClass;
 use amq_protocol::protocol::exchange::{AMQPMethod, Declare};
 use amq_protocol::types::ShortString;
 use serde_json::Value;
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_http::Uri;
 use walpost_sink::{SendError, blocked, closed_route, is_loopback, unsafe_setting, untested};
 

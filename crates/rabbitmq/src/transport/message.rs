@@ -7,8 +7,8 @@ use amq_protocol::protocol::AMQPClass;
 use amq_protocol::protocol::basic::{AMQPMethod, AMQPProperties, Publish};
 use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
 use bytes::Bytes;
-use walpost_core::internal::TYPE_HEADER;
 use walpost_core::record::Record;
+use walpost_core::router::own_headers::TYPE_HEADER;
 use walpost_sink::{KEY_HEADER, Message, SendError, TOMBSTONE_HEADER, TOPIC_HEADER};
 
 use super::channels::Request;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
 use walpost_sink::{ErrorKind, SHORT_RETENTION_SECONDS, SendError, blocked, closed_route, unsafe_setting, untested};
 
 use super::Streams;

@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError};
 use redis::{Cmd, Value};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinSet;
-use walpost_core::internal::Hint;
+use walpost_core::problem::hint::Hint;
 use walpost_sink::{ErrorKind, Message, Node, SendError};
 
 use super::classify::{Failure, lost, reply};

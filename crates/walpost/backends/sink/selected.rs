@@ -3,8 +3,8 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
+use walpost_core::delivery::attempts::RetryLimit;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::internal::RetryLimit;
 use walpost_core::port::Delivery;
 use walpost_core::util::backoff::Backoff;
 #[cfg(feature = "kafka")]
@@ -72,7 +72,7 @@ impl SelectedSink {
     pub(crate) fn close_extra_clients(&mut self) {
         #[cfg(feature = "kafka")]
         if let Self::Kafka(producer) = self {
-            walpost_kafka::internal::close_extra_clients(producer);
+            walpost_kafka::producer::pool::close_extra_clients(producer);
         }
     }
 

@@ -1,9 +1,9 @@
 //! Finds the outbox table among the tables of the database.
 
 use walpost_core::table::TableName;
+use walpost_postgres::admin::discovery::{self, Listed};
 use walpost_postgres::admin::inspect::{self, OutboxSubject, Table};
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::internal::discovery::{self, Listed};
 
 use super::library::Library;
 use super::{guess, usage};

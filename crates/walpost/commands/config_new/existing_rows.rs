@@ -4,11 +4,10 @@
 //! on a row, or have waited for its time.
 
 use walpost_core::connect::postgres_text::Kind;
-use walpost_postgres::Error;
+use walpost_postgres::admin::discovery::{self, Conditions, Counts};
 use walpost_postgres::client::identifier::{quote_identifier, quote_literal};
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::internal::discovery::{self, Conditions, Counts};
-use walpost_postgres::internal::setup;
+use walpost_postgres::{Error, set_up};
 
 use super::backfill;
 use super::draft::listed;
@@ -46,7 +45,7 @@ async fn doubt(sql: &Session, outbox: &Outbox<'_>, request: &Request<'_>) -> Res
     let facts = outbox.facts;
     let Some(library) = outbox.library else {
         // This table of walpost has no state, and a backfill of it can only mean all rows.
-        let is_own = facts.table.columns == setup::reference_table().columns;
+        let is_own = facts.table.columns == set_up::reference_table().columns;
         let is_clear = (request.is_polling && poll::is_debezium_table(facts))
             || (is_own && !(request.is_polling && facts.has_rows));
         return Ok((!is_clear).then(|| "walpost cannot know which rows are published.".to_owned()));

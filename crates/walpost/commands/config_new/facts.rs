@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::table::TableName;
 use walpost_core::table::description::ColumnDescription;
+use walpost_postgres::admin::discovery::{self, Values};
 use walpost_postgres::admin::inspect::{self, Table};
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::internal::discovery::{self, Values};
-use walpost_postgres::internal::sample::newest_rows;
+use walpost_postgres::sample::newest_rows;
 use walpost_postgres::{ConnectionSettings, Error};
 
 use super::state;
+use crate::operations::checking::schema_check::local_time;
 use crate::operations::rows::tables::{find_column, usual_time_column};
-use crate::operations::schema_check::local_time;
 
 pub(super) struct Facts {
     pub(super) name: TableName,

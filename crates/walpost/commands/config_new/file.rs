@@ -2,7 +2,7 @@
 
 use walpost_core::connect::postgres_text::Kind;
 
-use walpost_postgres::internal::objects::REFERENCE_COLUMNS;
+use walpost_postgres::objects::outboxes::REFERENCE_COLUMNS;
 
 use super::choice::sql_name;
 use super::draft::{Draft, listed};
@@ -12,8 +12,8 @@ use super::mapping::{Mapping, Remarks};
 use super::state::{self, State};
 use super::{NewLayout, NewSink, backfill, guess, poll, topic};
 use crate::config::time_zone;
+use crate::operations::checking::status_words::may_delay_or_cancel;
 use crate::operations::rows::tables::usual_time_column;
-use crate::operations::status_words::may_delay_or_cancel;
 
 /// What the command line and the server ask of the file.
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]

@@ -6,7 +6,7 @@ use walpost_postgres::client::sql::Session;
 
 use super::file::{Outbox, Request};
 use super::poll;
-use crate::operations::marker_indexes::{Marking, Problem, Usage};
+use crate::operations::checking::marker_indexes::{Marking, Problem, Usage};
 
 /// Adds a DECIDE for the indexes that need a marker, and a CHECK for one that may need its rows to be deleted.
 pub(super) async fn review(sql: &Session, outbox: &mut Outbox<'_>, request: &Request<'_>) -> Result<(), Error> {

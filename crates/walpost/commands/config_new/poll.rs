@@ -1,15 +1,15 @@
 //! Writes the sections that tell poll mode where a table keeps its state.
 
 use walpost_core::connect::postgres_text::Kind;
-use walpost_postgres::internal::objects::REFERENCE_COLUMNS;
-use walpost_postgres::internal::setup::reference_table;
+use walpost_postgres::objects::outboxes::REFERENCE_COLUMNS;
+use walpost_postgres::set_up::reference_table;
 
 use super::draft::{Draft, listed};
 use super::facts::Facts;
 use super::file::Outbox;
 use super::state::{self, Marking, State};
 use super::status::{Meaning, Statuses};
-use crate::operations::marker_indexes;
+use crate::operations::checking::marker_indexes;
 use crate::operations::rows::tables::is_timestamp;
 
 /// The relay's columns that a table may already have.

@@ -8,8 +8,8 @@ use walpost_postgres::admin::inspect::Table;
 use super::facts::{Facts, normalized};
 use super::library::{Library, LibraryState};
 use super::status::{Meaning, Statuses};
+use crate::operations::checking::status_words::{is_mark_name, means_sent};
 use crate::operations::rows::tables::is_timestamp;
-use crate::operations::status_words::{is_mark_name, means_sent};
 
 #[derive(Debug)]
 pub(super) struct State {

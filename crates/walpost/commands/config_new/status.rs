@@ -1,12 +1,12 @@
 //! The values of a status column, and what each means.
 
 use serde::Deserialize;
-use walpost_core::internal::is_quotable;
 use walpost_core::table::description::TypeKind;
+use walpost_core::util::quotable::is_quotable;
 
 use super::draft::listed;
 use super::facts::Facts;
-use crate::operations::status_words::{means_pending, means_sent, means_skipped};
+use crate::operations::checking::status_words::{means_pending, means_sent, means_skipped};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]

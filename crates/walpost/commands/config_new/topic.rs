@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use fancy_regex::Regex;
-use walpost_core::internal::{is_quotable, topic_name};
+use walpost_core::util::quotable::is_quotable;
+use walpost_core::util::topic_name;
 
 use super::draft::listed;
 use super::facts::Facts;

@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Filter, Listed, Mark, Selection, State};
-use walpost_core::internal::deferral::UNLISTED_PREFIX;
+use walpost_core::dlq::deferral::UNLISTED_PREFIX;
 use walpost_core::protocol::pgoutput::Message;
 use walpost_core::table::TableName;
+use walpost_postgres::admin::timelines::VisibleState;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::erased;
-use walpost_postgres::internal::objects::RelayTable;
-use walpost_postgres::internal::setup::{self, Batch, Caller, Facts, Need, Wanted};
-use walpost_postgres::internal::timelines::VisibleState;
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::erased;
+use walpost_postgres::set_up::{self, Batch, Caller, Facts, Need, Wanted};
 
 use super::{audit, poll, printable};
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -29,7 +29,7 @@ use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::{command, quoted};
 use crate::operations::history::{Audit, Entry, operator_name};
-use crate::operations::polled::Polled;
+use crate::operations::setting_up::polled::Polled;
 
 use crate::operations::error::SetupError;
 use crate::progress;
@@ -129,14 +129,14 @@ async fn record(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &[Listed]
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
     let wanted =
         Wanted { caller: Caller::Relay, tables: vec![(RelayTable::Erased, Need::Optional)], ..Wanted::default() };
-    for batch in Batch::of(setup::plan(&wanted, &Facts::read(&sql, &wanted).await?).steps) {
+    for batch in Batch::of(set_up::plan(&wanted, &Facts::read(&sql, &wanted).await?).steps) {
         batch.apply(&sql).await?;
     }
     if !RelayTable::Erased.is_usable(&sql).await? {
         let message = format!(
             "[support_table_missing] nothing was erased: the role cannot write walpost.erased, without which the \
              events could be published later; {}",
-            crate::operations::support::remedy(&sql).await?
+            crate::operations::setting_up::support::remedy(&sql).await?
         );
         return Err(CommandError::with_message(Exit::SourceRefused, message).into());
     }

@@ -3,8 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use walpost_core::connect::postgres_text::parse_bytea;
 use walpost_core::dlq::DeadLetter;
-use walpost_core::internal::unique_id;
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
+use walpost_core::router::own_headers::unique_id;
 use walpost_core::router::{Router, Target};
 use walpost_core::table::TableName;
 use walpost_events::redact::{MASK, Redactor};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
-use walpost_core::internal::rows::Reason;
+use walpost_core::rows::Reason;
 use walpost_core::table::TableName;
 
 use crate::backends::dlq::Error;

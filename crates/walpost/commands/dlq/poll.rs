@@ -5,12 +5,13 @@
 use std::io::IsTerminal as _;
 
 use serde::Serialize;
+use walpost_core::codes;
 use walpost_core::dlq::admin::{Filter, Mark};
-use walpost_core::internal::rows::Reason;
-use walpost_core::internal::{Hint, codes};
+use walpost_core::problem::hint::Hint;
+use walpost_core::rows::Reason;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::dropped::DroppedRow;
+use walpost_postgres::own_records::dropped::DroppedRow;
 use walpost_postgres::poll::{Blocking, PolledTable};
 
 use super::masking::Masking;
@@ -23,8 +24,8 @@ use crate::exit::CommandError;
 use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::history::{self, Audit};
-use crate::operations::polled::{Polled, keeps_order, require_wal};
 use crate::operations::rows::dead_letters::reason_of_polled;
+use crate::operations::setting_up::polled::{Polled, keeps_order, require_wal};
 use crate::output;
 
 /// The number of rows that a preview lists.

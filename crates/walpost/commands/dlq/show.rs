@@ -2,9 +2,10 @@
 
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Listed, State};
-use walpost_core::internal::{Hint, TYPE_HEADER};
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::pgoutput::{Cell, Message};
 use walpost_core::record::Record;
+use walpost_core::router::own_headers::TYPE_HEADER;
 
 use super::table::{age, printable, printable_line};
 use crate::operations::rows::dead_letters::name_of;

@@ -5,9 +5,8 @@ use std::time::Duration;
 use console::Term;
 use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, Listed};
-use walpost_core::internal::Hint;
-use walpost_core::internal::hint::Part;
-use walpost_core::internal::rows::Name;
+use walpost_core::problem::hint::{Hint, Part};
+use walpost_core::rows::Name;
 use walpost_core::table::TableName;
 
 use crate::operations::rows::dead_letters::name_of;

@@ -1,8 +1,8 @@
 //! What `walpost explain` prints about one event. The JSON field names are a stable interface.
 
 use serde::Serialize;
-use walpost_core::internal::Hint;
-use walpost_core::internal::rows::{Name, Reason, State};
+use walpost_core::problem::hint::Hint;
+use walpost_core::rows::{Name, Reason, State};
 use walpost_core::table::TableName;
 
 use crate::commands::dlq::printable;

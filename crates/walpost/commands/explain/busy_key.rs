@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use walpost_core::internal::rows::Name;
+use walpost_core::rows::Name;
 
 use super::answer::Answer;
 
@@ -33,7 +33,7 @@ pub(super) fn shorten(answers: &mut Vec<Answer>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::internal::rows::Reason;
+    use walpost_core::rows::Reason;
 
     use super::*;
 

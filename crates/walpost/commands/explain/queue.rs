@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use walpost_core::diagnostics::code;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
-use walpost_core::internal::deferral;
-use walpost_core::internal::rows::{self, Name, Reason};
+use walpost_core::dlq::deferral;
+use walpost_core::rows::{self, Name, Reason};
 use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
 use walpost_postgres::poll::{Blocking, PolledTable};
@@ -17,8 +17,8 @@ use crate::compare::label;
 use crate::config::Settings;
 use crate::hint::command;
 use crate::operations::error::SetupError;
-use crate::operations::polled::Polled;
 use crate::operations::rows::dead_letters::{DeferredKeys, name_of, reason_of, reason_of_polled};
+use crate::operations::setting_up::polled::Polled;
 
 pub(super) struct Queue<'a> {
     store: Store<'a>,

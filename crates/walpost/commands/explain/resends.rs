@@ -1,10 +1,10 @@
 //! Lists the operations that may have sent an event again. Nothing records which events an operation has sent.
 
-use walpost_core::internal::Hint;
-use walpost_core::internal::rows::State;
+use walpost_core::problem::hint::Hint;
+use walpost_core::rows::State;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::history::{self, Entry};
-use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::history::{self, Entry};
 
 use super::Row;
 use crate::commands::dlq::printable;

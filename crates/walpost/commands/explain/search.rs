@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::table_costs::slow_to_scan;
+use walpost_postgres::client::long_reads::mark;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::checks::slow_to_scan;
-use walpost_postgres::internal::json_fields::column_path;
-use walpost_postgres::internal::long_reads::mark;
-use walpost_postgres::internal::stored::ColumnSearch;
+use walpost_postgres::column_search::ColumnSearch;
+use walpost_postgres::json_fields::column_path;
 
 use super::{Explain, as_stored};
 use crate::config::Settings;

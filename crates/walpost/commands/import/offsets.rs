@@ -36,9 +36,9 @@ use crate::checks;
 use crate::commands::checkpoint::server_and_slot;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::continuity;
 use crate::operations::error::SetupError;
-use crate::operations::setup::{create_prepared, inspect_for_another_checkpoint};
+use crate::operations::recovering::continuity;
+use crate::operations::setting_up::setup::{create_prepared, inspect_for_another_checkpoint};
 use crate::output::{self, Problem};
 
 /// A generous limit: a real offsets file is a few kilobytes.

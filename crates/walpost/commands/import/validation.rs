@@ -3,7 +3,8 @@
 use std::io;
 use std::path::Path;
 
-use crate::config::{self, Environment, Finding, Process};
+use crate::config::finding::KeyFinding;
+use crate::config::{self, Environment, Process};
 use walpost_import::connector::Imported;
 use walpost_import::draft::wrap;
 
@@ -29,7 +30,7 @@ pub(super) fn with_errors_marked(mut imported: Imported) -> Imported {
 }
 
 /// Returns the errors that do not depend on the machine that will run the relay.
-fn errors(toml: &str) -> Vec<Finding> {
+fn errors(toml: &str) -> Vec<KeyFinding> {
     let mut errors = config::parse_any(toml, false, &Placeholders { toml }).err().unwrap_or_default();
     // A rejected placeholder can also cause errors about the other options of its section.
     let placeholder_errors = errors.iter().filter(|error| is_about_placeholder(error, toml));
@@ -41,7 +42,7 @@ fn errors(toml: &str) -> Vec<Finding> {
     errors
 }
 
-fn is_about_placeholder(error: &Finding, toml: &str) -> bool {
+fn is_about_placeholder(error: &KeyFinding, toml: &str) -> bool {
     let line = error.place.and_then(|place| toml.lines().nth(place.line - 1)).unwrap_or_default();
     let is_placeholder = |rest: &str| {
         let name = rest.split('}').next().unwrap_or_default();
@@ -52,11 +53,11 @@ fn is_about_placeholder(error: &Finding, toml: &str) -> bool {
 }
 
 /// Returns whether the error is about a reference that only Connect can resolve.
-fn is_about_reference(error: &Finding) -> bool {
+fn is_about_reference(error: &KeyFinding) -> bool {
     error.reason.starts_with("[config_reference_invalid] ") || error.reason.starts_with("[config_file_unreadable] ")
 }
 
-fn section_of(error: &Finding) -> &str {
+fn section_of(error: &KeyFinding) -> &str {
     error.key.split(".\"").next().unwrap_or_default()
 }
 

@@ -2,22 +2,24 @@
 
 mod steps;
 
-use walpost_core::internal::codes::POLL_SETTINGS_DIFFER;
-use walpost_core::internal::codes::POLL_STATUS_UNLISTED;
-use walpost_core::internal::{Finding, Severity};
+use walpost_core::codes::{POLL_SETTINGS_DIFFER, POLL_STATUS_UNLISTED};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
 use walpost_postgres::admin::inspect::unique_indexes::was_polled;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::objects::{Object, RelayTable};
-use walpost_postgres::internal::setup::{Caller, Plan, exposed_to_web, script};
+use walpost_postgres::objects::{Object, RelayTable};
+use walpost_postgres::set_up::access::web_roles::exposed_to_web;
+use walpost_postgres::set_up::{Caller, Plan, script};
 
 use crate::checks::{self, Context, Server, User};
+use crate::operations::checking::marker_indexes;
+use crate::operations::checking::trial::statuses;
 use crate::operations::error::SetupError;
-use crate::operations::polled::{Inspected, Polled, refuse_errors, require_wal};
+use crate::operations::reconfiguring::{destination, switch};
 use crate::operations::rows::origin;
-use crate::operations::setup::refuse_foreign_code;
-use crate::operations::trial::statuses;
-use crate::operations::wanted::Extras;
-use crate::operations::{destination, marker_indexes, switch};
+use crate::operations::setting_up::polled::{Inspected, Polled, refuse_errors, require_wal};
+use crate::operations::setting_up::setup::refuse_foreign_code;
+use crate::operations::setting_up::wanted::Extras;
 
 pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: bool) -> Result<(), SetupError> {
     if extras.is_partitioned {
@@ -74,7 +76,7 @@ async fn refuse_unsafe_table(polled: Polled<'_>, sql: &sql::Session, plan: &Plan
 /// Prints the problems that the setup has left, and fails for those that stop the relay.
 async fn report_remaining(polled: Polled<'_>, sql: &sql::Session, planned: Vec<Finding>) -> Result<(), SetupError> {
     let mut remaining = checks::run(&Context::new(polled.settings, User::Init), Server::Postgres).await.into_findings();
-    remaining.extend(crate::operations::support::findings(sql, polled.settings).await?);
+    remaining.extend(crate::operations::setting_up::support::findings(sql, polled.settings).await?);
     // Only a start is refused, because the steps of a switch begin with this command.
     let changes = destination::changes(sql, polled.settings).await?.into_iter();
     remaining.extend(changes.map(|finding| Finding { severity: Severity::Warning, ..finding }));

@@ -4,24 +4,27 @@ mod backlog;
 
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication};
+use walpost_postgres::admin::publication_access::{Grant, PublicationAccess, owner_after_narrowing};
+use walpost_postgres::admin::publication_change::{OtherReader, PublicationChange, other_readers};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::continuity::{
-    Grant, OtherReader, PublicationAccess, PublicationChange, other_readers, owner_after_narrowing,
-};
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::quoted;
-use crate::operations::polled::require_wal;
-use crate::operations::setup::refuse_foreign_code;
-use crate::operations::{added_outboxes, continuity, slot_copy};
+use crate::operations::monitoring::slot_copy;
+use crate::operations::reconfiguring::added_outboxes;
+use crate::operations::recovering::continuity;
+use crate::operations::setting_up::polled::require_wal;
+use crate::operations::setting_up::setup::refuse_foreign_code;
 
 /// Longer than the default `deadlock_timeout`, after which an autovacuum gives up its lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,7 +1,9 @@
 //! `walpost init --retire` and `--accept-gap`: the explicit steps that give up rows of a recorded outbox.
 
-use walpost_core::internal::continuity::{Event, OpenGap, OutboxRecord};
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
+use walpost_core::continuity::{Occasion, OpenGap, OutboxRecord};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
 
@@ -9,10 +11,10 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::quoted;
-use crate::operations::added_outboxes::{RETIRE, is_listed, records};
-use crate::operations::continuity;
 use crate::operations::history::Audit;
-use crate::operations::setup::refuse_foreign_code;
+use crate::operations::reconfiguring::added_outboxes::{RETIRE, is_listed, records};
+use crate::operations::recovering::continuity;
+use crate::operations::setting_up::setup::refuse_foreign_code;
 use crate::output;
 
 /// Lets the relay skip a table's rows from now on.
@@ -51,7 +53,7 @@ pub(crate) async fn accept_gap(settings: Settings, table: TableName) -> Outcome 
         }
     }
     let entry = Audit::new(&settings, None, &[]).begin("accept gap", &table.to_string()).await;
-    let event = Event::Acceptance { table: &table, is_watched: continuity::is_watched(&sql, &settings).await? };
+    let event = Occasion::Acceptance { table: &table, is_watched: continuity::is_watched(&sql, &settings).await? };
     let planned = continuity::apply(&sql, &settings, event).await?;
     if let Some(open) = planned.plan.gaps.iter().find(|open| open.table == table) {
         return Err(still_skipping(open));

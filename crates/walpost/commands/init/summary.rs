@@ -1,7 +1,7 @@
 //! Prints what `walpost init` is doing. A dry run lists the steps in full.
 
-use walpost_postgres::internal::objects::Object;
-use walpost_postgres::internal::setup::{Action, Step};
+use walpost_postgres::objects::Object;
+use walpost_postgres::set_up::{Action, Step};
 
 #[derive(Debug, Default)]
 pub(super) struct Summary {

@@ -3,29 +3,31 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
 use walpost_core::record::Record;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::inserts::RowKey;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::stored::{RowReader, StoredRow};
 use walpost_postgres::snapshot::place_of;
+use walpost_postgres::snapshot::row_reader::RowReader;
+use walpost_postgres::snapshot::stored::StoredRow;
 
 use super::Reconcile;
 use crate::commands::counted;
 use crate::commands::resend::{Interruption, Position, Sender, Spool};
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::operations::continuity::checklist::Checklist;
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
-use crate::operations::polled::Polled;
-use crate::operations::preview;
-use crate::operations::reconcile::Gaps;
-use crate::operations::reconcile::collect::{Table, key_of};
+use crate::operations::reading::preview;
+use crate::operations::recovering::continuity::checklist::Checklist;
+use crate::operations::recovering::reconcile::Gaps;
+use crate::operations::recovering::reconcile::collect::{Table, key_of};
 use crate::operations::rows::order;
+use crate::operations::setting_up::polled::Polled;
 use crate::progress;
 
 /// The number of rows that one statement makes pending again.

@@ -1,16 +1,21 @@
 //! `walpost repair --accept-deletes`: records that the rows which others have deleted so far had been published.
 
-use walpost_core::internal::{Finding, Hint, codes};
-use walpost_postgres::internal::history::{self, ACCEPT_DELETES, Account, DeleteRecorder};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_postgres::own_records::history;
+use walpost_postgres::own_records::history::deletes::{ACCEPT_DELETES, Account, DeleteRecorder};
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::commands::{Outcome, counted};
 use crate::config::Settings;
 use crate::exit::Exit;
 use crate::operations::history::Audit;
-use crate::operations::polled::{refuse_errors, require_wal};
+use crate::operations::monitoring::slot_copy;
+use crate::operations::recovering::continuity;
 use crate::operations::rows::changes::Changes;
-use crate::operations::{continuity, patterns, slot_copy};
+use crate::operations::setting_up::patterns;
+use crate::operations::setting_up::polled::{refuse_errors, require_wal};
 
 pub(crate) async fn accept_deletes(settings: Settings, is_agreed: bool, note: Option<String>) -> Outcome {
     require_wal(&settings, "walpost repair")?;

@@ -1,14 +1,14 @@
 //! `walpost repair --fill`: previews a [fill](crate::runtime::fill), or runs it.
 
-use walpost_core::internal::Hint;
+use walpost_core::problem::hint::Hint;
 
 use super::{Outcome, options, show};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::gap::analysis::GapAnalysis;
-use crate::operations::gap::{Diagnosis, Fill, dead_letters, impossible};
 use crate::operations::history::Audit;
-use crate::operations::orphaned_dlq;
+use crate::operations::reconfiguring::orphaned_dlq;
+use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
+use crate::operations::recovering::lost_slot::{Diagnosis, Fill, dead_letters, impossible};
 use crate::output::{self, counted};
 use crate::runtime::fill::{self, Filled, Plan, RepairLock};
 use crate::runtime::signals::Stop;
@@ -26,8 +26,8 @@ pub(super) async fn fill(
 ) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
     let mut analysis = match lock {
-        Some(_) => GapAnalysis::run(&settings, &diagnosis, &request, None).await?,
-        None => GapAnalysis::preview(&settings, &diagnosis, &request).await?,
+        Some(_) => LossAnalysis::run(&settings, &diagnosis, &request, None).await?,
+        None => LossAnalysis::preview(&settings, &diagnosis, &request).await?,
     };
     // The fill itself checks this with another exit code.
     if lock.is_none()

@@ -1,19 +1,20 @@
 //! The output of `walpost repair --json`. The field names are a stable interface, and times are RFC 3339, in UTC.
 
 use serde::Serialize;
-use walpost_core::internal::{Finding, Hint};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::repair::Tally;
 
 use super::Diagnosis;
 use super::options::EvaluatedOption;
-use crate::operations::gap::analysis::GapAnalysis;
-use crate::operations::gap::facts::OutboxAnalysis;
+use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
+use crate::operations::recovering::lost_slot::facts::OutboxAnalysis;
 
 /// Prints the report as indented JSON with sorted keys.
 pub(super) fn print(
     diagnosis: &Diagnosis,
     problem: Option<&Finding>,
-    analysis: &GapAnalysis,
+    analysis: &LossAnalysis,
     options: &[EvaluatedOption],
 ) {
     let Diagnosis { state, stored, slot, server, .. } = diagnosis;
@@ -122,8 +123,8 @@ struct Gap<'a> {
 }
 
 impl<'a> Gap<'a> {
-    fn new(diagnosis: &Diagnosis, analysis: &'a GapAnalysis) -> Self {
-        let range = diagnosis.gap_range();
+    fn new(diagnosis: &Diagnosis, analysis: &'a LossAnalysis) -> Self {
+        let range = diagnosis.lost_range();
         Self {
             since: analysis.since.map(|time| time.to_rfc3339()),
             from: range.map(|(from, _)| from.to_string()),

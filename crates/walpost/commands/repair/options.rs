@@ -1,13 +1,13 @@
 //! The recovery options for a state: what each one loses or duplicates, or why it is not possible.
 
-use walpost_core::internal::Hint;
-use walpost_core::internal::fill::rows;
+use walpost_core::fill::rows;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::StartState;
 
 use super::{Diagnosis, Fill};
 use crate::hint::command;
-use crate::operations::gap::analysis::GapAnalysis;
+use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
 
 /// A recovery option, evaluated against the current state.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct EvaluatedOption {
 }
 
 /// Returns all options, in order of preference. Returns none if the relay can start.
-pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fill) -> Vec<EvaluatedOption> {
+pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &LossAnalysis, fill: &Fill) -> Vec<EvaluatedOption> {
     if diagnosis.state.start().is_some() {
         return Vec::new();
     }
@@ -110,7 +110,7 @@ pub(super) fn adoption_loss(state: Option<&StartState>, confirmed: Lsn) -> Optio
 }
 
 /// Describes the outcome of recreating the slot without a fill.
-pub(super) fn recreating(diagnosis: &Diagnosis, analysis: &GapAnalysis) -> String {
+pub(super) fn recreating(diagnosis: &Diagnosis, analysis: &LossAnalysis) -> String {
     let lost = match analysis.rows() {
         Some(count) if analysis.since.is_some() => {
             format!("among the {} since {}", rows(count), start_time(analysis))
@@ -123,7 +123,7 @@ pub(super) fn recreating(diagnosis: &Diagnosis, analysis: &GapAnalysis) -> Strin
 }
 
 /// Describes the outcome of filling the gap.
-pub(super) fn filling(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fill) -> Result<String, Vec<Hint>> {
+pub(super) fn filling(diagnosis: &Diagnosis, analysis: &LossAnalysis, fill: &Fill) -> Result<String, Vec<Hint>> {
     let reasons = analysis.reasons(fill);
     if !reasons.is_empty() {
         return Err(reasons);
@@ -143,11 +143,11 @@ pub(super) fn filling(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fill
     ))
 }
 
-fn start_time(analysis: &GapAnalysis) -> String {
+fn start_time(analysis: &LossAnalysis) -> String {
     analysis.since.map_or_else(|| "the beginning".to_owned(), |since| since.to_rfc3339())
 }
 
-fn filling_command(analysis: &GapAnalysis, fill: &Fill) -> String {
+fn filling_command(analysis: &LossAnalysis, fill: &Fill) -> String {
     let unknown_start = if analysis.since.is_none() { " --since TIME" } else { "" };
     command(&["repair --fill", unknown_start, &fill.arguments()].concat())
 }

@@ -1,7 +1,7 @@
 //! The two recovery options that publish nothing: adopting the slot's position, and recreating the slot.
 
-use walpost_core::internal::Hint;
-use walpost_core::internal::continuity::Event;
+use walpost_core::continuity::Occasion;
+use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::{ServerState, SlotState};
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::sql;
@@ -10,11 +10,11 @@ use super::{Diagnosis, Fill, Outcome, options};
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::continuity;
-use crate::operations::gap::analysis::GapAnalysis;
-use crate::operations::gap::{impossible, unfinished};
+use crate::operations::checking::reused_ids;
 use crate::operations::history::Audit;
-use crate::operations::reused_ids;
+use crate::operations::recovering::continuity;
+use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
+use crate::operations::recovering::lost_slot::{impossible, unfinished};
 use crate::output;
 
 /// Sets the checkpoint to the slot's confirmed position.
@@ -51,7 +51,7 @@ pub(crate) async fn adopt_slot(
     }
     continuity::claim(sql, settings, server, stored.as_ref()).await?;
     // No skipped row may count as published.
-    continuity::apply(sql, settings, Event::Skip).await?;
+    continuity::apply(sql, settings, Occasion::Skip).await?;
     let loss = slot.confirmed.and_then(|confirmed| options::adoption_loss(state.as_ref(), confirmed));
     let entry = audit.begin("adopt slot", loss.as_deref().unwrap_or("loses nothing")).await;
     let adopted = store.adopt_slot(server, slot, &factory::wanted(settings)).await?;
@@ -80,7 +80,7 @@ pub(super) async fn recreate(
 ) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
     let fill = Fill { rows_are_kept: true, ..Fill::default() };
-    let analysis = GapAnalysis::run(settings, diagnosis, &fill, None).await?;
+    let analysis = LossAnalysis::run(settings, diagnosis, &fill, None).await?;
     let outcome = options::recreating(diagnosis, &analysis);
     report!("recreating the slot {outcome}");
     for warning in &analysis.reused_ids {
@@ -92,7 +92,7 @@ pub(super) async fn recreate(
         );
         return Ok(Exit::Success);
     }
-    continuity::apply(&diagnosis.sql, &diagnosis.configured, Event::NewSlot).await?;
+    continuity::apply(&diagnosis.sql, &diagnosis.configured, Occasion::NewSlot).await?;
     diagnosis.begin_repair(true).await?;
     let entry = audit.begin("recreate slot", &outcome).await;
     let name = settings.slot();

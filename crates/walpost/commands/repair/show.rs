@@ -1,15 +1,15 @@
 //! The report of `walpost repair` without an option: the problem, the extent of the gap, and the recovery options.
 
-use walpost_core::internal::Hint;
-use walpost_core::internal::fill::rows;
+use walpost_core::fill::rows;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 
 use super::options::{EvaluatedOption, evaluate};
 use super::{Diagnosis, Outcome, Repair, json};
 use crate::config::Settings;
 use crate::exit::Exit;
-use crate::operations::gap::analysis::GapAnalysis;
-use crate::operations::gap::facts::OutboxAnalysis;
+use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
+use crate::operations::recovering::lost_slot::facts::OutboxAnalysis;
 use crate::output::{self, Line, Problem};
 
 /// Prints the report. Exits with 0 if the relay can start, and otherwise with the code that `walpost run` would exit
@@ -17,8 +17,8 @@ use crate::output::{self, Line, Problem};
 pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: &Repair) -> Outcome {
     let needs_analysis = diagnosis.state.start().is_none() && !diagnosis.server.in_recovery;
     let analysis = match needs_analysis {
-        true => GapAnalysis::preview(settings, diagnosis, &request.fill).await?,
-        false => GapAnalysis::default(),
+        true => LossAnalysis::preview(settings, diagnosis, &request.fill).await?,
+        false => LossAnalysis::default(),
     };
     let options = evaluate(diagnosis, &analysis, &request.fill);
     // A publication problem also prevents a start, even if the slot and the checkpoint agree.
@@ -30,7 +30,7 @@ pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: 
         if let Some(problem) = &problem {
             output::report_problem(&Problem::of_lines(12, &Line::of_problem("problem", problem.clone())));
         }
-        print_gap(diagnosis, &analysis);
+        print_loss(diagnosis, &analysis);
         print_options(&options);
     }
     Ok(match (diagnosis.state.exit_code(), &problem) {
@@ -68,11 +68,11 @@ fn print_state(settings: &Settings, diagnosis: &Diagnosis) {
     );
 }
 
-fn print_gap(diagnosis: &Diagnosis, analysis: &GapAnalysis) {
+fn print_loss(diagnosis: &Diagnosis, analysis: &LossAnalysis) {
     if diagnosis.state.start().is_some() {
         return;
     }
-    if let Some((from, to)) = diagnosis.gap_range() {
+    if let Some((from, to)) = diagnosis.lost_range() {
         report!("gap:        {} bytes of WAL, from {from} to {to}", to.get() - from.get());
     }
     for line in lines(analysis) {
@@ -81,7 +81,7 @@ fn print_gap(diagnosis: &Diagnosis, analysis: &GapAnalysis) {
 }
 
 /// Describes the rows of the gap.
-pub(super) fn lines(analysis: &GapAnalysis) -> Vec<Hint> {
+pub(super) fn lines(analysis: &LossAnalysis) -> Vec<Hint> {
     let mut lines: Vec<Hint> =
         analysis.outboxes.iter().flat_map(|outbox| tally(analysis, outbox)).map(Hint::new).collect();
     lines.extend(analysis.warnings().into_iter().map(|warning| Hint::new("warning: ").append(warning)));
@@ -90,7 +90,7 @@ pub(super) fn lines(analysis: &GapAnalysis) -> Vec<Hint> {
 }
 
 /// Returns the lines that say how many rows of an outbox are in the gap, with their time and ID ranges.
-fn tally(analysis: &GapAnalysis, outbox: &OutboxAnalysis) -> Vec<String> {
+fn tally(analysis: &LossAnalysis, outbox: &OutboxAnalysis) -> Vec<String> {
     let (Some(since), Some(tally)) = (analysis.since, outbox.tally()) else { return Vec::new() };
     let name = &outbox.facts.name;
     let has_earlier_rows = tally.span.is_some_and(|(first, _)| first < since);

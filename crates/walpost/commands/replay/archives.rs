@@ -6,13 +6,14 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use serde::de::IgnoredAny;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
 use walpost_core::time::Timestamp;
 use walpost_events::Key;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::stored::{Order, StoredRow};
 use walpost_postgres::snapshot::Time;
+use walpost_postgres::snapshot::stored::{Order, StoredRow};
 
 use super::plan::Plan;
 use crate::commands::archive::describe;

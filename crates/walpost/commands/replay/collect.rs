@@ -6,13 +6,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use indicatif::ProgressBar;
-use walpost_core::internal::rows::{Reason, State};
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::record::Record;
+use walpost_core::rows::{Reason, State};
 use walpost_core::time::Timestamp;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::stored::{Order, RowReader, SortKey, StoredRow};
+use walpost_postgres::snapshot::row_reader::RowReader;
+use walpost_postgres::snapshot::stored::{Order, SortKey, StoredRow};
 
 use super::Request;
 use super::archives::Archives;
@@ -20,9 +23,9 @@ use super::plan::Plan;
 use crate::commands::counted;
 use crate::commands::resend::Spool;
 use crate::config::Settings;
-use crate::operations::continuity::checklist::Checklist;
 use crate::operations::error::SetupError;
-use crate::operations::preview;
+use crate::operations::reading::preview;
+use crate::operations::recovering::continuity::checklist::Checklist;
 use crate::wall_clock::wall_clock;
 use crate::{output, progress};
 

@@ -3,31 +3,37 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::inspect::Publication;
-use walpost_postgres::client::sql;
-use walpost_postgres::internal::continuity::GapRows;
-use walpost_postgres::internal::reads::has_repeated_hour;
-use walpost_postgres::internal::retention::Confirmed;
-use walpost_postgres::internal::stored::{Order, RowQuery};
-use walpost_postgres::internal::{horizon, long_reads};
+use walpost_postgres::client::{long_reads, sql};
+use walpost_postgres::continuity::GapRows;
+use walpost_postgres::own_records::horizon;
+use walpost_postgres::retention::proof::Confirmed;
+use walpost_postgres::snapshot::local_time::has_repeated_hour;
+use walpost_postgres::snapshot::stored::{Order, RowQuery};
 
 use super::Request;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::continuity::closing::Closing;
+use crate::operations::checking::schema_check::local_time;
 use crate::operations::error::SetupError;
-use crate::operations::polled::require_setup;
+use crate::operations::history;
+use crate::operations::monitoring::slot_copy;
+use crate::operations::reading::selection;
+use crate::operations::reconfiguring::orphaned_dlq;
+use crate::operations::recovering::backfill;
+use crate::operations::recovering::continuity::closing::Closing;
 use crate::operations::rows::state::{Evidence, States, TableStates};
 use crate::operations::rows::tables::{self, Readable};
 use crate::operations::rows::{changes, order};
-use crate::operations::schema_check::local_time;
-use crate::operations::{backfill, history, orphaned_dlq, selection, slot_copy};
+use crate::operations::setting_up::polled::require_setup;
 use crate::wall_clock::wall_clock;
 use crate::{output, progress};
 

@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 use walpost_core::router::outbox::covers;
 use walpost_core::table::TableName;
 
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::history;
-use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::history;
 
 use crate::commands::resend::Position;
 use crate::config::Settings;
@@ -21,7 +23,7 @@ use crate::exit::{CommandError, Exit};
 use crate::hint::quoted;
 use crate::operations::error::SetupError;
 use crate::operations::history::HIDDEN_KEY;
-use crate::operations::selection::Selection;
+use crate::operations::reading::selection::Selection;
 
 /// The options of `walpost replay`.
 #[derive(Debug)]

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::record::{Header, Record};
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::internal::{erased, history};
+use walpost_postgres::own_records::{erased, history};
 
 use super::request::Progress;
 use crate::commands::resend::{Interruption, Position, Sender, Sorted};

@@ -1,7 +1,8 @@
 //! Keeps a replay from replacing the newer values of a compacted topic.
 
-use walpost_core::internal::{Diagnostic, codes};
-use walpost_kafka::internal::{is_compacted, topic_exists};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_kafka::reader::events::{is_compacted, topic_exists};
 
 use super::Request;
 use super::collect::Tally;

@@ -13,11 +13,12 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
 use walpost_core::position::{Identity, NO_TIMELINE};
+use walpost_core::problem::Diagnostic;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Header, Headers, Record};
-use walpost_postgres::internal::stored::SortKey;
+use walpost_postgres::snapshot::stored::SortKey;
 
 use crate::exit::{CommandError, Exit};
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use walpost_core::record::Record;
-use walpost_kafka::internal::key_hash;
+use walpost_kafka::producer::partitioner::key_hash;
 
 /// The partitioners that hash keys, and the clients whose default each one is.
 const PARTITIONERS: [(&str, &str); 3] =

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 use tokio::time::{Instant, timeout};
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::repair::lock_holder;
 
 use super::Source;
@@ -13,7 +15,7 @@ use crate::checks::Context;
 use crate::checks::dlq::DlqStatus;
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::operations::delivery::{Look, Unsettled, Watch, no_relay};
+use crate::operations::monitoring::delivery::{Look, Unsettled, Watch, no_relay};
 
 /// Delivery is stalled if the oldest unsettled event is older than `MAX_AGE`, and nothing advances within `WATCH_TIME`.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(30);

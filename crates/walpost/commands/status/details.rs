@@ -10,7 +10,7 @@ use crate::backends::factory;
 use crate::checks::Position;
 use crate::commands::dlq::printable;
 use crate::config::Settings;
-use crate::operations::endpoint::Readiness;
+use crate::operations::monitoring::endpoint::Readiness;
 use crate::telemetry::server::wall_clock;
 
 /// Only the relay knows of some problems, such as upkeep that fails.

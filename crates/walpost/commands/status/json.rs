@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use walpost_core::internal::Severity;
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::position;
 use walpost_postgres::admin::usage::Usage;
 
 use super::delivery::Delivery;
-use crate::operations::endpoint::Readiness;
+use crate::operations::monitoring::endpoint::Readiness;
 
 use super::{Source, Status, poll};
 use crate::checks::dlq::DlqStatus;

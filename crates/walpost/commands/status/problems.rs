@@ -1,9 +1,10 @@
 //! Merges what the checks have found with what the relay reports, so that each problem is listed once.
 
-use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::{Finding, Severity};
+use walpost_core::codes::{self, Code};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
 
-use crate::operations::endpoint::{Readiness, Reported};
+use crate::operations::monitoring::endpoint::{Readiness, Reported};
 use crate::telemetry::findings::List;
 
 /// This command looks for these itself, and they can end at any moment.

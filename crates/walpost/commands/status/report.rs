@@ -1,13 +1,14 @@
 //! Fills the report from the database and the relay's answer, and prints it.
 
-use walpost_core::internal::{Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::hint::Hint;
 
 use super::delivery::{Delivery, State};
 use super::{Source, Status, details};
 use crate::checks::dlq::DlqStatus;
 use crate::commands::dlq::printable_line;
 use crate::config::Settings;
-use crate::operations::endpoint::Readiness;
+use crate::operations::monitoring::endpoint::Readiness;
 use crate::output::{self, Line, Problem};
 use crate::report::problems::Detail;
 use crate::report::{COLUMN, Events, Relay, Report, Route, Wal};

@@ -9,12 +9,12 @@ use std::time::Duration;
 use console::Term;
 use hyper::StatusCode;
 use tokio::signal::unix::{SignalKind, signal};
-use walpost_core::internal::Hint;
+use walpost_core::problem::hint::Hint;
 
 use crate::commands::Outcome;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::endpoint::{self, FetchError};
+use crate::operations::monitoring::endpoint::{self, FetchError};
 use crate::output::{self, Line, Problem};
 use crate::report::COLUMN;
 use crate::telemetry::page::DATA_PATH;

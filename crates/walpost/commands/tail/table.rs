@@ -1,7 +1,8 @@
 //! Reads and routes the rows of the outbox tables for `walpost tail`.
 
+use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::problem::Diagnostic;
 use walpost_core::record::Record;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::{Outbox, Outboxes};
@@ -9,13 +10,14 @@ use walpost_core::wal::preview::Preview;
 use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::client::sql;
 
-use walpost_postgres::internal::stored::{Order, RowQuery, RowReader, StoredRow};
+use walpost_postgres::snapshot::row_reader::RowReader;
+use walpost_postgres::snapshot::stored::{Order, RowQuery, StoredRow};
 
 use super::Tail;
 use crate::config::Settings;
 use crate::operations::error::SetupError;
+use crate::operations::reading::{preview, selection};
 use crate::operations::rows::{discarded, order, tables};
-use crate::operations::{preview, selection};
 use crate::output;
 
 pub(super) struct Tables<'a> {

@@ -165,7 +165,7 @@ pub(super) fn kafka<'a>(
         explain_undecided(errors.collect(), &pairs)
     })?;
     // An imported configuration has that property, so only `check` and the relay's log mention it.
-    let is_usual = |warning: &&String| walpost_core::internal::codes::KAFKA_AUTO_CREATE_TOPICS.is_code_of(warning);
+    let is_usual = |warning: &&String| walpost_core::codes::KAFKA_AUTO_CREATE_TOPICS.is_code_of(warning);
     let warnings = settings.warnings().iter().filter(|warning| !is_usual(warning)).map(Issue::for_section).collect();
     Ok((settings, warnings))
 }

@@ -33,7 +33,7 @@ use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Property, Text};
 use crate::config::{Omitted, Purpose, log_filter, spelling};
 use crate::destinations::SinkType;
-use walpost_core::internal::topic_name;
+use walpost_core::util::topic_name;
 
 /// The upper bound for durations: one year.
 const MAX_MILLIS: u64 = 366 * 24 * 3600 * 1000;

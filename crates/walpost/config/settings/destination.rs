@@ -4,8 +4,9 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use walpost_core::internal::lasting::{self, Lifetime, raise};
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, raise};
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Kind, Reload, ValueType, Values};
 
@@ -40,7 +41,7 @@ impl Settings {
         match self.sink_settings() {
             SinkSettings::Destination(destination) => Duration::from_millis(destination.values.number("timeout_ms")),
             #[cfg(feature = "kafka")]
-            SinkSettings::Kafka(kafka) => walpost_kafka::internal::request_timeout(kafka),
+            SinkSettings::Kafka(kafka) => walpost_kafka::check::request_timeout(kafka),
             _ => Duration::ZERO,
         }
     }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use walpost_core::router::internal::TimeZone;
 use walpost_core::router::outbox::{Outbox, Outboxes};
+use walpost_core::router::time_zone::TimeZone;
 use walpost_core::router::{Input, Router};
 use walpost_core::table::TableName;
 use walpost_events::Pipeline;
-use walpost_events::internal::Matches;
 use walpost_events::redact::Redactor;
+use walpost_events::redact::matches::Matches;
 use walpost_postgres::snapshot::Selection;
 
 use super::Settings;

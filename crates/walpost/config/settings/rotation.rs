@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use walpost_postgres::ConnectionSettings;
-use walpost_postgres::internal::with_url_reload;
+use walpost_postgres::client::connection::url_reload::with_url_reload;
 
 use super::KafkaSettings;
 use crate::config::environment::Process;

@@ -1,7 +1,7 @@
 //! Checks of `[outbox.router]` for values that the router accepts but that cannot work.
 
-use walpost_core::internal::topic_name::{MAX_LENGTH, is_legal_character};
 use walpost_core::router::Options;
+use walpost_core::util::topic_name::{MAX_LENGTH, is_legal_character};
 
 /// Returns an error if the replacement's fixed text makes every topic name illegal.
 ///

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use walpost_core::internal::RetryLimits;
+use walpost_core::delivery::attempts::RetryLimits;
 use walpost_core::wal::session::options::Options;
 use walpost_core::wal::{feedback, session};
 

@@ -9,7 +9,8 @@ use cases::CASES;
 
 use super::*;
 use crate::config::fake::Fake;
-use crate::config::{self, Finding};
+use crate::config::finding::KeyFinding;
+use crate::config::{self};
 use crate::debezium::options::{CONNECTOR, PRODUCER, SERVER, Support, TRANSFORMS, WORKER};
 
 macro_rules! samples {
@@ -72,7 +73,7 @@ fn environment() -> Fake {
         .with_file("/etc/client.p12", "PKCS#12")
 }
 
-fn errors(toml: &str) -> Vec<Finding> {
+fn errors(toml: &str) -> Vec<KeyFinding> {
     config::parse_any(toml, false, &environment()).err().unwrap_or_default()
 }
 

@@ -3,8 +3,9 @@
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::history::{Account, DeleteRecorder, Start};
-use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::history::Start;
+use walpost_postgres::own_records::history::deletes::{Account, DeleteRecorder};
 
 use super::Request;
 use crate::operations::history::{Audit, Entry};

@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
 use walpost_core::table::TableName;
+use walpost_postgres::admin::blockers::{LockHolder, lock_holders};
 use walpost_postgres::admin::inspect::describe_processes;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::sessions::{LockHolder, lock_holders};
 use walpost_postgres::snapshot::Table;
 
 use crate::exit::{CommandError, Exit};

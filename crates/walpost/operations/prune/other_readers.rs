@@ -5,13 +5,13 @@ use walpost_postgres::admin::repair;
 use walpost_postgres::backfill;
 use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::destination;
-use walpost_postgres::internal::retention::{self, OtherRelay};
+use walpost_postgres::own_records::destination;
+use walpost_postgres::retention::other_relays::{self, OtherRelay};
 
 use crate::config::Settings;
-use crate::operations::backfill::is_configured;
 use crate::operations::error::SetupError;
-use crate::operations::publisher::polled_source;
+use crate::operations::reconfiguring::publisher::polled_source;
+use crate::operations::recovering::backfill::is_configured;
 use crate::operations::rows::proof::unproven;
 
 /// Checks a prune in WAL mode. `other` is any other relay that streams the table.
@@ -22,7 +22,7 @@ pub(super) async fn in_wal_mode(
     other: Option<&OtherRelay>,
 ) -> Result<(), SetupError> {
     require_no_poller(sql, table).await?;
-    let backfilling = match (retention::backfilling_relays(sql, table).await?, other) {
+    let backfilling = match (other_relays::backfilling_relays(sql, table).await?, other) {
         (Some(relays), _) => relays,
         (None, None) => Vec::new(),
         (None, Some(OtherRelay { name, .. })) => {
@@ -44,8 +44,8 @@ pub(super) async fn in_wal_mode(
 /// Checks a prune in poll mode.
 pub(super) async fn in_poll_mode(sql: &sql::Session, table: &TableName) -> Result<(), SetupError> {
     let Some(access) = repair::outbox(sql, table).await? else { return Ok(()) };
-    let backfilling = retention::backfilling_relays(sql, table).await?;
-    let dead_letters = retention::open_event_ids(sql, table, access.id).await?;
+    let backfilling = other_relays::backfilling_relays(sql, table).await?;
+    let dead_letters = other_relays::open_event_ids(sql, table, access.id).await?;
     if let Some(relay) = backfilling.iter().flatten().next() {
         return Err(unfinished_backfill(table, relay));
     }
@@ -58,7 +58,7 @@ pub(super) async fn in_poll_mode(sql: &sql::Session, table: &TableName) -> Resul
         (_, None) => "walpost.dead_letter",
         _ => return Ok(()),
     };
-    if retention::is_in_a_publication(sql, table).await? {
+    if other_relays::is_in_a_publication(sql, table).await? {
         let cause = format!("a relay in WAL mode may need its rows, but the role cannot use {hidden} to find out");
         return Err(unproven(table, &cause, format!("grant it all privileges on {hidden}")));
     }
@@ -67,7 +67,7 @@ pub(super) async fn in_poll_mode(sql: &sql::Session, table: &TableName) -> Resul
 
 async fn require_no_poller(sql: &sql::Session, table: &TableName) -> Result<(), SetupError> {
     const REMEDY: &str = "prune with that relay's configuration";
-    if retention::has_live_pollers(sql, table).await? {
+    if other_relays::has_live_pollers(sql, table).await? {
         return Err(unproven(table, "a relay in poll mode also publishes the table", format!("{REMEDY}, or stop it")));
     }
     let source = polled_source(table);

@@ -1,13 +1,14 @@
 //! Prunes a polled table. Its status column proves that a row was published.
 
 use tokio::time::sleep;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::history::DeleteRecorder;
+use walpost_postgres::own_records::history::deletes::DeleteRecorder;
 use walpost_postgres::poll::PolledTable;
-use walpost_postgres::poll::internal::cascade_to_events;
+use walpost_postgres::poll::hazards::cascade_to_events;
 
 use super::archive::Archive;
 use super::{Request, locks};
@@ -15,9 +16,9 @@ use crate::config::Settings;
 use crate::config::settings::Retention;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
-use crate::operations::polled::Polled;
 use crate::operations::rows::discarded::Expiring;
 use crate::operations::rows::tables;
+use crate::operations::setting_up::polled::Polled;
 
 /// A polled table that may be pruned.
 #[derive(Debug)]

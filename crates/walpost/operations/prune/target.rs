@@ -6,11 +6,13 @@ use tokio::time::sleep;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::history::DeleteRecorder;
-use walpost_postgres::internal::retention::{self, Batch, Deletion, OtherRelay, SideEffects};
-use walpost_postgres::internal::stored::StateSql;
-use walpost_postgres::retention::partitions::{self, Partition};
-use walpost_postgres::retention::{Criteria, Pruner, Tally};
+use walpost_postgres::own_records::history::deletes::DeleteRecorder;
+use walpost_postgres::retention::other_relays::OtherRelay;
+use walpost_postgres::retention::partitions::{self, Partition, upkeep};
+use walpost_postgres::retention::prune::batch::{Batch, Deletion};
+use walpost_postgres::retention::side_effects::SideEffects;
+use walpost_postgres::retention::{Criteria, Pruner, Tally, prune};
+use walpost_postgres::row_state::StateSql;
 use walpost_postgres::snapshot::Table;
 
 use super::archive::Archive;
@@ -20,7 +22,7 @@ use crate::config::Settings;
 use crate::operations::error::SetupError;
 use crate::operations::rows::changes;
 use crate::operations::rows::discarded::Expiring;
-use crate::operations::setup::writers;
+use crate::operations::setting_up::setup::writers;
 
 /// How often to check whether another prune of the table has finished.
 const LOCK_INTERVAL: Duration = Duration::from_millis(200);
@@ -58,7 +60,7 @@ impl Target {
     /// Counts the expired rows that are proven to be published.
     pub(crate) async fn count_proven(&self, sql: &sql::Session) -> Result<i64, SetupError> {
         let criteria = self.criteria.clone();
-        let pruner = retention::pruner(sql, &self.table, criteria, self.proven.clone(), &self.other_relays, None);
+        let pruner = prune::pruner(sql, &self.table, criteria, self.proven.clone(), &self.other_relays, None);
         Ok(pruner.tally(None).await?.published)
     }
 
@@ -66,7 +68,7 @@ impl Target {
     /// releases the lock.
     pub(crate) async fn lock(&self, sql: &sql::Session, on_wait: impl FnOnce()) -> Result<(), SetupError> {
         let mut on_wait = Some(on_wait);
-        while !retention::try_lock(sql, self.table.id).await? {
+        while !prune::try_lock(sql, self.table.id).await? {
             if let Some(on_wait) = on_wait.take() {
                 on_wait();
             }
@@ -86,7 +88,7 @@ impl Target {
         let remove = self.remove(sql, settings, recorder, report);
         let pruned = self.expiring.during(sql, settings, self.archive.is_some(), remove).await;
         let pruned = pruned.map_err(|error| locks::explain(self.name(), error))?;
-        retention::unlock(sql, self.table.id).await?;
+        prune::unlock(sql, self.table.id).await?;
         Ok(pruned)
     }
 
@@ -177,7 +179,7 @@ impl Target {
         partition: &Partition,
         recorder: &DeleteRecorder,
     ) -> Result<Option<u64>, SetupError> {
-        let Some(counter) = retention::watch(sql, partition).await? else { return Ok(None) };
+        let Some(counter) = upkeep::watch(sql, partition).await? else { return Ok(None) };
         let Tally { published, unconfirmed, unproven, filtered, dead_letters, for_other_relays, .. } =
             pruner.tally(Some(partition)).await?;
         if unconfirmed + unproven + filtered + dead_letters + for_other_relays > 0 {
@@ -189,11 +191,8 @@ impl Target {
         };
         let rows = published.unsigned_abs();
         let is_archived = archived.as_ref().is_none_or(|archived| archived.rows == rows);
-        let dropped = if is_archived {
-            retention::drop_watched(sql, partition, counter, rows, recorder).await
-        } else {
-            Ok(false)
-        };
+        let dropped =
+            if is_archived { upkeep::drop_watched(sql, partition, counter, rows, recorder).await } else { Ok(false) };
         // The rows are certainly still there, and will be archived again.
         if dropped.as_ref().map_or_else(writers::is_lock_conflict, |is_dropped| !is_dropped)
             && let Some(archived) = archived
@@ -205,6 +204,6 @@ impl Target {
 
     fn pruner<'a>(&'a self, sql: &'a sql::Session) -> Pruner<'a> {
         let criteria = self.criteria.clone();
-        retention::pruner(sql, &self.table, criteria, self.state.clone(), &self.other_relays, Some(&self.side_effects))
+        prune::pruner(sql, &self.table, criteria, self.state.clone(), &self.other_relays, Some(&self.side_effects))
     }
 }

@@ -3,25 +3,25 @@
 
 use std::time::Duration;
 
-use walpost_core::internal::Diagnostic;
-use walpost_core::internal::continuity::{Event, OpenGap};
-use walpost_core::internal::{Hint, codes};
+use walpost_core::codes;
+use walpost_core::continuity::{Occasion, OpenGap};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention;
-use walpost_postgres::retention::Criteria;
+use walpost_postgres::retention::{Criteria, prune};
 use walpost_postgres::snapshot::{Table, Time};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::quoted;
-use crate::operations::continuity::{Continuity, report};
 use crate::operations::error::SetupError;
+use crate::operations::recovering::continuity::{Continuity, report};
 
 /// Returns the open gaps of all outboxes. A change that a running relay has not judged yet counts as one.
 pub(super) async fn open_gaps(sql: &sql::Session, settings: &Settings) -> Result<Vec<OpenGap>, PostgresError> {
-    Ok(Continuity::new(sql, settings).preview(Event::Inspection { is_watched: false }).await?.plan.gaps)
+    Ok(Continuity::new(sql, settings).preview(Occasion::Inspection { is_watched: false }).await?.plan.gaps)
 }
 
 /// Fails if the table has one of the [open gaps](open_gaps), or if a row may be in the DLQ under another ID.
@@ -36,7 +36,7 @@ pub(super) async fn ensure_removable(
         let hint = Hint::new("verify, send or accept the gap first; for the commands, run: ").walpost("status");
         return Err(refusal(&table.name, &format!("{} {}", found.code, found.message), hint));
     }
-    if retention::unmatched_dead_letters(sql, table, criteria).await? > 0 {
+    if prune::unmatched_dead_letters(sql, table, criteria).await? > 0 {
         let cause = "the DLQ has an open entry whose ID no row has, so its row cannot be identified and kept";
         return Err(refusal(&table.name, cause, Hint::new("replay or drop it first; see: ").walpost("dlq list")));
     }

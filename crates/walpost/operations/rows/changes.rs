@@ -7,16 +7,18 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::internal::fill::Deleted;
-use walpost_core::internal::rows::Changed;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::fill::Deleted;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::rows::Changed;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::history;
-use walpost_postgres::internal::objects::RelayTable;
-use walpost_postgres::internal::statistics::{self, Statistics};
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::history::deletes;
+use walpost_postgres::own_records::statistics::{self, Statistics};
 
 use super::tables;
 use crate::config::Settings;
@@ -89,8 +91,8 @@ impl Changes {
     pub(crate) async fn unexplained_deletes(&self, sql: &sql::Session, name: &TableName) -> Result<u64, PostgresError> {
         let name = name.to_string();
         let unexplained =
-            self.deletes() - history::explained_deletes(sql, &name, self.table.id, self.deletes()).await?;
-        if unexplained <= 0 || history::has_unrecorded_prune(sql, &name, self.table.id).await? {
+            self.deletes() - deletes::explained_deletes(sql, &name, self.table.id, self.deletes()).await?;
+        if unexplained <= 0 || deletes::has_unrecorded_prune(sql, &name, self.table.id).await? {
             return Ok(0);
         }
         Ok(unexplained.unsigned_abs())
@@ -124,7 +126,7 @@ async fn surplus_of_history(sql: &sql::Session, name: &TableName) -> Result<i64,
         return Ok(0);
     }
     let deletes = table.changes.deletes;
-    let explained = history::explained_deletes(sql, &name.to_string(), table.id, deletes).await?;
+    let explained = deletes::explained_deletes(sql, &name.to_string(), table.id, deletes).await?;
     Ok((explained - deletes).max(0))
 }
 

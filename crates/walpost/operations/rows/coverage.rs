@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::internal::continuity::Period;
+use walpost_core::continuity::Period;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::{InsertPath, Publication};
 use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::continuity::stored_periods;
-use walpost_postgres::internal::horizon;
-use walpost_postgres::internal::retention::Attachments;
+use walpost_postgres::continuity::stored_periods;
+use walpost_postgres::own_records::horizon;
+use walpost_postgres::retention::attachments::Attachments;
 
 use crate::backends::factory;
 use crate::config::Settings;

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use walpost_core::codes;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
-use walpost_core::internal::rows::{Name, Reason};
-use walpost_core::internal::{Diagnostic, Hint, codes, deferral};
+use walpost_core::dlq::deferral;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
+use walpost_core::rows::{Name, Reason};
 use walpost_core::table::TableName;
-use walpost_postgres::internal::dropped::Recorded;
+use walpost_postgres::own_records::dropped::Recorded;
 use walpost_postgres::poll::Blocking;
 
 use crate::backends::dlq_admin::AnyDlqAdmin;

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::dlq::admin::{Filter, State};
-use walpost_core::internal::lasting::{Lifetime, raise};
-use walpost_core::internal::{Diagnostic, Finding, Severity, codes};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::dropped::{DroppedRow, Drops};
-use walpost_postgres::internal::erased;
-use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::dropped::{DroppedRow, Drops};
+use walpost_postgres::own_records::erased;
 use walpost_postgres::snapshot::{Table, Time};
 
 use super::changes::Changes;

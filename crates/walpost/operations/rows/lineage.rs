@@ -6,9 +6,9 @@
 use walpost_core::position::Checkpoint;
 use walpost_core::wal::startup::{ServerState, Switch};
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::timelines::{VisibleState, history_denied};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::origin;
-use walpost_postgres::internal::timelines::{VisibleState, history_denied};
+use walpost_postgres::own_records::origin;
 
 use crate::config::Settings;
 

@@ -1,11 +1,11 @@
 //! Answers in which order a key's rows committed, as far as the table shows it.
 
-use walpost_core::internal::rows::Sequence;
+use walpost_core::rows::Sequence;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::stored::{Order, RowQuery};
 use walpost_postgres::snapshot::Time;
+use walpost_postgres::snapshot::stored::{Order, RowQuery};
 
 use super::changes::Changes;
 use crate::config::Settings;

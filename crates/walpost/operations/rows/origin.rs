@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use walpost_core::internal::continuity::Leaf;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::continuity::Leaf;
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::horizon::{self, Horizon};
-use walpost_postgres::internal::retention::{leaves_of_each, matching_files};
-use walpost_postgres::internal::{origin, publisher, sequences};
+use walpost_postgres::own_records::horizon::{self, Horizon};
+use walpost_postgres::own_records::{origin, publisher, sequences};
+use walpost_postgres::retention::leaves::{leaves_of_each, matching_files};
 
 use super::{changes, tables};
 use crate::config::Settings;

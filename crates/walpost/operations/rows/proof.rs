@@ -2,16 +2,18 @@
 //!
 //! [`walpost_postgres::retention`] describes the proof.
 
-use walpost_core::internal::continuity::{OutboxFacts, Records, Setup};
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
+use walpost_core::continuity::{OutboxFacts, Records, Setup};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::checks;
 use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::continuity::{stored_periods, stored_ranges, table_facts};
-use walpost_postgres::internal::preflight;
-use walpost_postgres::internal::retention::Proof;
+use walpost_postgres::continuity::{stored_periods, stored_ranges, table_facts};
+use walpost_postgres::retention::proof::Proof;
 
 use super::changes::Changes;
 use super::tables::{self, Readable};
@@ -76,7 +78,7 @@ async fn followed(
     let start = Hint::new("start the relay with this configuration");
     let table = &outbox.table;
     let paths = inspect::insert_paths(sql, &[OutboxSubject { table: table.clone(), columns: Vec::new() }]).await?;
-    let bypasses = preflight::bypasses(&paths, publications);
+    let bypasses = checks::bypasses(&paths, publications);
     if let Some(bypass) = bypasses.iter().find(|bypass| bypass.is_error()) {
         return Err(CommandError::refusal(bypass).into());
     }

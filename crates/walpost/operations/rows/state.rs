@@ -8,15 +8,15 @@
 //! 3. The erasures: [`States::of_table`].
 
 use tokio::sync::OnceCell;
-use walpost_core::internal::Hint;
-use walpost_core::internal::rows::{Facts, Reason};
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::rows::{Facts, Reason};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::dropped::Recorded;
-use walpost_postgres::internal::erased::ErasedIds;
-use walpost_postgres::internal::retention::{Confirmed, Proof};
-use walpost_postgres::internal::stored::StateSql;
+use walpost_postgres::own_records::dropped::Recorded;
+use walpost_postgres::own_records::erased::ErasedIds;
 use walpost_postgres::poll::PolledTable;
+use walpost_postgres::retention::proof::{Confirmed, Proof};
+use walpost_postgres::row_state::StateSql;
 use walpost_postgres::snapshot::Table;
 
 use super::dead_letters::{ById, DeadLetters, open_whole};

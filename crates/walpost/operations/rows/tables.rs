@@ -1,18 +1,19 @@
 //! Describes an outbox table for the code that reads its rows directly.
 
+use walpost_core::codes::{self, Code};
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::{Finding, Hint};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::table::description::ColumnDescription;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::Publication;
+use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::{quote_identifier, quote_table};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::json_fields::{column_path, filter_condition};
-use walpost_postgres::internal::table_shape;
+use walpost_postgres::json_fields::{column_path, filter_condition};
 use walpost_postgres::snapshot::{Table, TableColumn, Time};
 
 use crate::config::Settings;

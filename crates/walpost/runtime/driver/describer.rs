@@ -13,8 +13,8 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_core::port::Describe;
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
+use walpost_core::table::name_lookup::{NameLookup, NameRequest};
 use walpost_core::util::backoff::Backoff;
-use walpost_core::wal::internal::{NameLookup, NameRequest};
 use walpost_postgres::wal::describe::CatalogReader;
 use walpost_postgres::{Endpoint, Error as PostgresError};
 

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
+use walpost_core::dlq::deferral::Deferral;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, TableNames};
-use walpost_core::internal::deferral::Deferral;
 use walpost_core::port::{DeadLetters, Ticket};
 
 use crate::backends::dlq::{self, AnyDlq};

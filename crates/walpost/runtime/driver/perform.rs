@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
+use walpost_core::codes;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
-use walpost_core::internal::lasting::{Lifetime, raise};
-use walpost_core::internal::{Finding, codes};
 use walpost_core::port::{Refusal, Source, Ticket, TransactionalSink};
 use walpost_core::position::Progress;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::protocol::frame::StatusUpdate;
+use walpost_core::table::name_lookup::Rename;
 use walpost_core::time::Moment;
-use walpost_core::wal::internal::Rename;
 use walpost_core::wal::session::{Action, options};
 
 use super::Driver;

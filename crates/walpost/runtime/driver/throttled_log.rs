@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Marked};
-use walpost_core::internal::lasting::{Lifetime, raise};
-use walpost_core::internal::{Finding, codes, deferral};
+use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Marked, deferral};
 use walpost_core::port::Ticket;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::table::TableName;
 use walpost_core::time::Moment;
 use walpost_core::wal::session::LossyValues;

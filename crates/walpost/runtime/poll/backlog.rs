@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::WorkTime;
-use walpost_core::internal::lasting::log_finding;
-use walpost_core::internal::{Finding, codes};
+use walpost_core::poll::work_time::WorkTime;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::log_finding;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::poll::PolledTable;
 

@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::internal::lasting::{Lifetime, raise};
-use walpost_core::internal::{Finding, codes};
 use walpost_core::poll::{Grant, Outcomes, Read, Request, Rows};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::poll::internal::{HeldOutcomes, RejectedRows, WriteError, Written};
+use walpost_postgres::poll::held::{HeldOutcomes, WriteError};
+use walpost_postgres::poll::rejected::RejectedRows;
+use walpost_postgres::poll::write::Written;
 use walpost_postgres::poll::{PolledTable, Reader, Sweep};
 
 use super::membership::Membership;
@@ -22,7 +25,7 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
-use crate::operations::polled::Polled;
+use crate::operations::setting_up::polled::Polled;
 use crate::telemetry::server::wall_clock;
 
 /// The result of a request. An error is its message.

@@ -4,17 +4,18 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::internal::lasting::log_finding;
-use walpost_core::internal::{Finding, Severity};
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::poll::Grant;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::log_finding;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::poll::internal::{Conflict, Running, SharedSettings, records_settings};
+use walpost_postgres::poll::join::{Conflict, Running, SharedSettings, records_settings};
 use walpost_postgres::poll::{Instance, PolledTable};
 
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
-use crate::operations::polled::{Polled, refuse_errors, refuse_to_join};
+use crate::operations::setting_up::polled::{Polled, refuse_errors, refuse_to_join};
 use crate::telemetry::log;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);

@@ -4,21 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::internal::lasting::{self, Lifetime, log_finding};
-use walpost_core::internal::{Finding, codes};
 use walpost_core::poll::{Failed, Outcomes, Poller, Request, Row};
 use walpost_core::port::Delivery;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::record::Record;
 use walpost_core::table::TableName;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::LossyValues;
-use walpost_postgres::poll::internal::{HeldOutcomes, Written};
+use walpost_postgres::poll::held::HeldOutcomes;
+use walpost_postgres::poll::write::Written;
 
 use super::changed::ChangedRows;
 use super::database::Response;
 use crate::hint::command;
-use crate::operations::polled::Polled;
+use crate::operations::setting_up::polled::Polled;
 use crate::runtime::driver::LossLog;
 use crate::telemetry::event_log::{self, about};
 use crate::telemetry::events;

@@ -41,7 +41,7 @@ enum State {
 #[derive(Debug)]
 pub(super) struct Topics {
     #[cfg(feature = "kafka")]
-    lookup: Option<walpost_kafka::internal::TopicLookup>,
+    lookup: Option<walpost_kafka::check::TopicLookup>,
     states: RefCell<BTreeMap<Arc<str>, State>>,
 }
 
@@ -51,7 +51,7 @@ impl Topics {
         Self {
             #[cfg(feature = "kafka")]
             lookup: match sink {
-                SinkSettings::Kafka(kafka) => walpost_kafka::internal::TopicLookup::new(kafka),
+                SinkSettings::Kafka(kafka) => walpost_kafka::check::TopicLookup::new(kafka),
                 _ => None,
             },
             states: RefCell::default(),

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::internal::history;
-use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::history;
 
 use crate::compare::{Kind, Report};
 use crate::config::Settings;

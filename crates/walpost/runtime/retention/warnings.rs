@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use walpost_core::internal::lasting::{self, Lifetime, log_finding};
-use walpost_core::internal::{Diagnostic, Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::table::TableName;
 use walpost_postgres::retention::Tally;
 use walpost_postgres::snapshot::Time;

@@ -10,8 +10,8 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::horizon::{self, Horizon};
-use walpost_postgres::internal::retention::{Attachment, Attachments};
+use walpost_postgres::own_records::horizon::{self, Horizon};
+use walpost_postgres::retention::attachments::{Attachment, Attachments};
 
 use crate::config::Settings;
 use crate::hint::command;

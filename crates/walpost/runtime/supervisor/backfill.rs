@@ -15,12 +15,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use progress::{Progress, ProgressSink};
+use walpost_core::codes;
+use walpost_core::continuity::Occasion;
 use walpost_core::diagnostics::failure::Class;
-use walpost_core::internal::continuity::Event;
-use walpost_core::internal::lasting::{Lifetime, raise};
-use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::port::Source as _;
 use walpost_core::position::NO_TIMELINE;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::protocol::frame::Frame;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::Message;
@@ -33,9 +35,9 @@ use walpost_postgres::admin::repair;
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::Phase;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::dlq::move_behind_backfill;
-use walpost_postgres::internal::erased::ErasedIds;
-use walpost_postgres::internal::reads::estimated_rows;
+use walpost_postgres::dlq::deferred::move_behind_backfill;
+use walpost_postgres::own_records::erased::ErasedIds;
+use walpost_postgres::snapshot::preparation::estimated_rows;
 use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Table, place_of};
 use walpost_postgres::wal::stream::Stream;
 use walpost_postgres::{Error as PostgresError, backfill};
@@ -49,11 +51,11 @@ use crate::backends::checkpoint::AnyStore;
 use crate::config::Settings;
 use crate::config::settings::Backfill;
 use crate::exit::{CommandError, Exit};
-use crate::operations::backfill::{Pending, restart_statement};
-use crate::operations::continuity;
-use crate::operations::continuity::closing::Closing;
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
+use crate::operations::recovering::backfill::{Pending, restart_statement};
+use crate::operations::recovering::continuity;
+use crate::operations::recovering::continuity::closing::Closing;
 use crate::operations::rows::discarded;
 use crate::runtime::driver::{Checkpointer, DlqWriter, Workers, describer_for};
 use crate::runtime::table_session::{self, Context};
@@ -138,7 +140,8 @@ impl Supervisor {
             #[cfg(feature = "kafka")]
             AnyStore::Kafka(topic) => {
                 let record = topic.load_backfill().await.map_err(|error| self.classify_store_error(error.into()))?;
-                let decode = |record: Vec<u8>| crate::operations::backfill::decode(stored.started_at, &record);
+                let decode =
+                    |record: Vec<u8>| crate::operations::recovering::backfill::decode(stored.started_at, &record);
                 let committed = record.map_or(Ok(None), decode).map_err(|reason| {
                     let message = format!(
                         "[backfill_invalid] cannot read the backfill's progress in {}: {reason}; to start again, with \
@@ -241,7 +244,7 @@ async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> 
     let Progress { sql, claim, cursors, started_at } = progress;
     let has_condition = |backfill: &Backfill| backfill.table == *table && backfill.selection.condition.is_some();
     if !claim.is_partial {
-        continuity::apply(sql, settings, Event::Backfill { table, started_at: *started_at }).await?;
+        continuity::apply(sql, settings, Occasion::Backfill { table, started_at: *started_at }).await?;
         close_gap(sql, settings, table, *started_at).await?;
     } else if !settings.backfills().into_iter().any(has_condition) {
         let message =

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::internal::lasting::log_finding;
-use walpost_core::internal::{Finding, Severity, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::log_finding;
 use walpost_core::table::TableName;
+use walpost_postgres::admin::checks;
 use walpost_postgres::admin::inspect::{InsertPath, Publication};
-use walpost_postgres::internal::preflight;
 
 use crate::telemetry::status::SharedStatus;
 
@@ -25,7 +27,7 @@ impl BypassWatch {
         publications: &[Publication],
         status: &SharedStatus,
     ) -> Option<Finding> {
-        let bypasses = preflight::bypasses(&paths, publications);
+        let bypasses = checks::bypasses(&paths, publications);
         // The first check skips inheritance children, because the checks that run after the first connection already
         // report them.
         let is_new = |bypass: &&Finding| match self.paths {

@@ -23,15 +23,15 @@ mod slot;
 use std::sync::Arc;
 
 use walpost_core::dlq::Inventory;
-use walpost_core::internal::deferral::UnlistedTable;
+use walpost_core::dlq::deferral::UnlistedTable;
 use walpost_core::position::Checkpoint;
 use walpost_core::table::TableName;
-use walpost_core::wal::internal::Reassembler;
+use walpost_core::wal::reassembly::Reassembler;
 use walpost_core::wal::session;
 use walpost_core::wal::startup::{ServerState, StartState};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::erased;
-use walpost_postgres::internal::retention::Attachments;
+use walpost_postgres::own_records::erased;
+use walpost_postgres::retention::attachments::Attachments;
 use walpost_postgres::wal::stream::Stream;
 
 use super::Supervisor;
@@ -39,8 +39,8 @@ use super::decide::AttemptEnd;
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
 use crate::backends::{checkpoint, dlq};
-use crate::operations::backfill::Pending;
 use crate::operations::error::SetupError;
+use crate::operations::recovering::backfill::Pending;
 use crate::operations::rows::origin;
 
 use self::inventory::Inventoried;
@@ -94,7 +94,7 @@ impl Supervisor {
     /// Creates the missing objects once, if `source.create` is set.
     async fn prepare(&mut self) -> Result<(), AttemptEnd> {
         if self.settings.source().may_create() && !self.milestones.is_prepared {
-            let created = crate::operations::setup::create(&self.settings).await;
+            let created = crate::operations::setting_up::setup::create(&self.settings).await;
             // The setup refuses a lost slot, which a fill replaces.
             if matches!(created, Err(SetupError::Refused(_)))
                 && self.settings.source().fills_lost_slot()

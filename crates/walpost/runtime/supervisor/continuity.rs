@@ -1,22 +1,25 @@
-//! Runs the relay's [continuity checks](crate::operations::continuity), and logs and counts what they find.
+//! Runs the relay's [continuity checks](crate::operations::recovering::continuity), and logs and counts what they find.
 
 use std::collections::BTreeSet;
 
 use tokio::sync::Mutex;
-use walpost_core::internal::continuity::{
-    Assessment, Certainty, Change, Entries, Event, LateEntry, Moment, Notice, OutboxFacts,
+use walpost_core::codes;
+use walpost_core::continuity::{
+    Assessment, Certainty, Change, Entries, LateEntry, Occasion, OutboxFacts, PlanNotice, ServerPoint,
 };
-use walpost_core::internal::lasting::{self, Lifetime, log_finding};
-use walpost_core::internal::{Finding, Hint, Severity, codes};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::table::TableName;
 use walpost_postgres::Error;
 use walpost_postgres::admin::inspect::LateMember;
 use walpost_postgres::admin::preflight;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention::Attachments;
+use walpost_postgres::retention::attachments::Attachments;
 
 use crate::config::Settings;
-use crate::operations::continuity::{Continuity, Planned, report};
+use crate::operations::recovering::continuity::{Continuity, Planned, report};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 
@@ -26,7 +29,7 @@ const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '500ms'";
 /// What the last check of this process has seen.
 #[derive(Debug, Default)]
 pub(super) struct LastCheck {
-    read_at: Moment,
+    read_at: ServerPoint,
     entries: Option<Entries>,
 }
 
@@ -42,7 +45,7 @@ pub(super) struct Checker<'a> {
 
 impl Checker<'_> {
     /// Judges what has happened since a relay last streamed.
-    pub(super) async fn start(self, event: Event<'_>) -> Result<(), Error> {
+    pub(super) async fn start(self, event: Occasion<'_>) -> Result<(), Error> {
         let mut last = self.last.lock().await;
         let is_first_start = last.entries.is_none();
         let planned = self.run(&mut last, event).await?;
@@ -50,12 +53,12 @@ impl Checker<'_> {
         for notice in &planned.plan.notices {
             match notice {
                 // A running relay reports a detach when it happens.
-                Notice::Detached(partition) => tracing::warn!(
+                PlanNotice::Detached(partition) => tracing::warn!(
                     code = "outbox_partition_detached",
                     partition,
                     "a partition was detached while the relay was stopped; rows that are inserted into it are not published"
                 ),
-                Notice::Late { table, entry, has_gap } if is_first_start => {
+                PlanNotice::Late { table, entry, has_gap } if is_first_start => {
                     let member = LateMember { table: table.clone(), is_added: *entry == LateEntry::Joined };
                     let with_gap = if *has_gap { std::slice::from_ref(table) } else { &[] };
                     events::late_members_with(&[member], self.settings.outboxes(), with_gap);
@@ -70,7 +73,7 @@ impl Checker<'_> {
     /// is streamed.
     pub(super) async fn check(self, horizon: Option<i64>, dormant: &BTreeSet<u32>) -> Result<bool, Error> {
         let mut last = self.last.lock().await;
-        let event = Event::Check { previous: last.read_at, horizon, dormant };
+        let event = Occasion::Check { previous: last.read_at, horizon, dormant };
         let planned = self.run(&mut last, event).await?;
         Ok(planned.catalog.outboxes.iter().all(OutboxFacts::is_streamed))
     }
@@ -81,19 +84,19 @@ impl Checker<'_> {
         last.entries.as_ref().is_some_and(|known| entries.iter().all(|(name, now)| known.get(name) == Some(now)))
     }
 
-    async fn run(self, last: &mut LastCheck, event: Event<'_>) -> Result<Planned, Error> {
+    async fn run(self, last: &mut LastCheck, event: Occasion<'_>) -> Result<Planned, Error> {
         let continuity = Continuity { attachments: Some(self.attachments), ..Continuity::new(self.sql, self.settings) };
         let planned = Box::pin(Continuity { remembered: last.entries.as_ref(), ..continuity }.commit(event)).await?;
         // At the first start, the checks of `status` follow at once.
         if last.entries.is_some() || !planned.stored.keeps_gaps {
             for notice in &planned.plan.notices {
-                if let Notice::Changed { table, change, assessment } = notice {
+                if let PlanNotice::Changed { table, change, assessment } = notice {
                     self.report_change(table, *change, *assessment, planned.stored.keeps_gaps);
                 }
             }
         }
         *last = LastCheck { read_at: planned.catalog.read_at, entries: planned.entries().cloned() };
-        let is_start = matches!(event, Event::Start { .. });
+        let is_start = matches!(event, Occasion::Start { .. });
         if is_start {
             self.sql.execute_batch(LIMIT_LOCK_WAITS).await?;
         }
@@ -127,7 +130,7 @@ impl Checker<'_> {
 /// Logs the gaps that have opened because the relay takes over, before it streams.
 pub(super) fn report_adoptions(planned: &Planned) {
     for notice in &planned.plan.notices {
-        let Notice::Adopted { table, change } = notice else { continue };
+        let PlanNotice::Adopted { table, change } = notice else { continue };
         let finding = report::describe(table, *change, change.certainty());
         report_gap(table, Finding { severity: Severity::Warning, ..finding }, planned.stored.keeps_gaps);
     }

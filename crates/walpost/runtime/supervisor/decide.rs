@@ -5,9 +5,9 @@
 
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure, chain};
-use walpost_core::internal::Finding;
-use walpost_core::internal::lasting::log_finding;
 use walpost_core::position::Identity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::log_finding;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::session::{Cause, SessionError};
 use walpost_core::wal::startup::StartState;

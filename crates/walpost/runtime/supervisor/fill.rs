@@ -7,9 +7,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::internal::lasting::{self, Lifetime};
-use walpost_core::internal::recovery::{MAX_UNFINISHED_FILLS, Recovery};
-use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::lasting::{self, Lifetime};
+use walpost_core::wal::recovery::{MAX_UNFINISHED_FILLS, Recovery};
 use walpost_core::wal::startup::StartState;
 
 use super::Supervisor;
@@ -17,10 +21,10 @@ use super::decide::AttemptEnd;
 use super::progress::Unfinished;
 use crate::config::Settings;
 
-use crate::operations::gap::analysis::GapAnalysis;
-use crate::operations::gap::{Diagnosis, Fill, unfinished};
 use crate::operations::history::Audit;
-use crate::operations::patterns;
+use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
+use crate::operations::recovering::lost_slot::{Diagnosis, Fill, unfinished};
+use crate::operations::setting_up::patterns;
 use crate::output::counted;
 use crate::runtime::fill::{self, Plan, RepairLock};
 use crate::runtime::table_session;
@@ -101,7 +105,7 @@ impl Supervisor {
         self.renew_unused_sink();
         self.recorder.filling("reading the outbox tables");
         let request = Fill::default();
-        let analysis = GapAnalysis::run(&settings, &diagnosis, &request, None).await?;
+        let analysis = LossAnalysis::run(&settings, &diagnosis, &request, None).await?;
         let mut reasons: Vec<String> = analysis.reasons(&request).iter().map(Hint::to_string).collect();
         reasons.extend(diagnosis.slot_blocker());
         reasons.extend(unfinished::missing_history(sql).await?.as_ref().map(Finding::to_string));
@@ -113,7 +117,7 @@ impl Supervisor {
         Ok((Plan { settings, diagnosis, analysis, request }, lock))
     }
 
-    fn announce_fill(&self, refused: &StartState, analysis: &GapAnalysis) {
+    fn announce_fill(&self, refused: &StartState, analysis: &LossAnalysis) {
         tracing::warn!(
             code = "fill_automatic",
             state = refused.name(),

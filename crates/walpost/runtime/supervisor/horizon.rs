@@ -1,4 +1,4 @@
-//! Advances the relay's [horizon](walpost_postgres::internal::horizon) while it streams, and extends the ranges for pruning to
+//! Advances the relay's [horizon](walpost_postgres::own_records::horizon) while it streams, and extends the ranges for pruning to
 //! it.
 //!
 //! A sample pairs a transaction ID with a WAL position. It is stored only once the relay has settled all events before
@@ -14,12 +14,12 @@ use walpost_core::wal::session::Session;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention::Dormancy;
+use walpost_postgres::retention::dormant::Dormancy;
 
 use super::continuity::Checker;
 use crate::config::Settings;
+use crate::operations::reconfiguring::switch;
 use crate::operations::rows::origin::{self, Sample};
-use crate::operations::switch;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::upkeep::Upkeep;
 

@@ -5,20 +5,20 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::lasting::{self, Lifetime, log_finding};
-use walpost_core::internal::{Finding, codes};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::table::TableName;
 use walpost_postgres::Error;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention::obstacle;
-use walpost_postgres::internal::retention::{Upcoming, upcoming};
 use walpost_postgres::retention::partitions;
+use walpost_postgres::retention::partitions::upkeep::{Upcoming, obstacle, upcoming};
 
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::operations::orphaned_dlq;
+use crate::operations::reconfiguring::orphaned_dlq;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::upkeep::Upkeep;
 

@@ -13,11 +13,11 @@ use walpost_core::time::Timestamp;
 use walpost_core::wal::session::{Cause, End};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::publisher;
+use walpost_postgres::own_records::publisher;
 
 use super::Supervisor;
 use super::progress::Unfinished;
-use crate::operations;
+use crate::operations::reconfiguring;
 use crate::runtime::signals::within_deadline;
 use crate::telemetry::events;
 use crate::telemetry::log::instance;
@@ -38,7 +38,7 @@ pub(super) struct Marker {
 impl Supervisor {
     /// Sets the marker in the background, for a session that resumes from this checkpoint.
     pub(super) fn set_marker(&self, sql: &Arc<sql::Session>, checkpoint: &Checkpoint) -> Marker {
-        let source = operations::publisher::source(&self.settings);
+        let source = reconfiguring::publisher::source(&self.settings);
         if self.sink.is_transactional() {
             return Marker { source, task: None };
         }

@@ -12,15 +12,16 @@ use std::time::Duration;
 
 pub(super) use reassembled::Reassembled;
 use tokio::time::{sleep, timeout};
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
 use walpost_core::port::Window;
+use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::wal::internal::Reassembler;
+use walpost_core::wal::reassembly::Reassembler;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::streaming;
+use walpost_postgres::wal::streaming;
 
 use super::Supervisor;
 

@@ -10,22 +10,22 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use walpost_core::continuity::Entries;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::Finding;
-use walpost_core::internal::continuity::Entries;
+use walpost_core::problem::finding::Finding;
 use walpost_core::router::Input;
+use walpost_postgres::admin::checks;
 use walpost_postgres::admin::inspect::{self, Publication};
 use walpost_postgres::client::error::{Error, Phase};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::continuity::{entries_of_patterns, entries_of_table};
-use walpost_postgres::internal::preflight;
+use walpost_postgres::continuity::{entries_of_patterns, entries_of_table};
 
 use super::bypasses::BypassWatch;
 use super::continuity::Checker;
 use crate::backends::factory;
 use crate::config::Settings;
-use crate::operations::patterns;
 use crate::operations::rows::coverage;
+use crate::operations::setting_up::patterns;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::upkeep::Upkeep;
 
@@ -34,7 +34,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Waits until an outbox is no longer published, because it was removed from the publication, renamed or recreated.
 /// From then on, each confirmed position may skip rows that were never sent. Cancel-safe.
-pub(super) async fn watch_for_gap(checker: Checker<'_>, bypasses: &mut BypassWatch) -> Finding {
+pub(super) async fn watch_for_unpublished(checker: Checker<'_>, bypasses: &mut BypassWatch) -> Finding {
     let Checker { sql, settings, status, .. } = checker;
     let message = "cannot read it or record its changes, so an outbox that leaves it can go unnoticed";
     let mut upkeep = Upkeep::new(settings, status, "source.publication", message);
@@ -79,7 +79,7 @@ pub(super) async fn read(
     )?;
     let problem = bypasses
         .check(paths, &published, status)
-        .or_else(|| preflight::gap(&published, &missing, &subject))
+        .or_else(|| checks::unpublished_outbox(&published, &missing, &subject))
         .or_else(|| patterns::uncovered(settings, &published));
     Ok(problem.map_or(Ok(published), Err))
 }

@@ -6,9 +6,8 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
-use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::{inspect, sessions};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::sessions;
 
 use super::Supervisor;
 use crate::backends::dlq::AnyDlq;

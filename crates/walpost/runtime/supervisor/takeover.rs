@@ -12,7 +12,7 @@ use super::Supervisor;
 use crate::backends::sink::SelectedSink;
 use crate::checks::{self, Context, User};
 use crate::config::Settings;
-use crate::operations::added_outboxes;
+use crate::operations::reconfiguring::added_outboxes;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::takeover::{Obstacle, Role, Server};
 

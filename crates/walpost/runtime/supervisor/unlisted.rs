@@ -1,4 +1,4 @@
-//! Keeps the rows of an [unlisted](walpost_core::internal::deferral) table from being skipped unnoticed.
+//! Keeps the rows of an [unlisted](walpost_core::dlq::deferral) table from being skipped unnoticed.
 //!
 //! A connection has a fixed set of unlisted tables, and the relay reconnects when the records have changed. The server
 //! describes a table before its first row, so the stream pauses there to read the records. A relay that does not defer
@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::internal::continuity::{Certainty, Change, Event};
-use walpost_core::internal::deferral::UnlistedTable;
-use walpost_core::internal::lasting::log_finding;
+use walpost_core::continuity::{Certainty, Change, Occasion};
+use walpost_core::dlq::deferral::UnlistedTable;
 use walpost_core::port::Source;
+use walpost_core::problem::lasting::log_finding;
 use walpost_core::protocol::frame::{Frame, StatusUpdate};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Begin, Message, Relation};
@@ -28,8 +28,8 @@ use walpost_postgres::client::sql;
 
 use crate::config::Settings;
 use crate::hint::command;
-use crate::operations::added_outboxes;
-use crate::operations::continuity::{self, report};
+use crate::operations::reconfiguring::added_outboxes;
+use crate::operations::recovering::continuity::{self, report};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -131,7 +131,7 @@ impl<'a> Unlisted<'a> {
             return Err(Error::Ended);
         }
         for (table, since) in &work.skipped {
-            continuity::apply(self.sql, &self.settings, Event::Unlisted { table, since: *since }).await?;
+            continuity::apply(self.sql, &self.settings, Occasion::Unlisted { table, since: *since }).await?;
             // The relay's checks show it until it is resolved.
             log_finding!(
                 &report::describe(table, Change::Unlisted, Certainty::Probable).also(report::unlisted_hint(table))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use walpost_core::internal::Finding;
+use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::client::error::Error;
@@ -83,7 +83,7 @@ impl Watches {
         let Checker { sql, settings, attachments, status, .. } = checker;
         tokio::select! {
             () = stop.asked() => StopReason::Requested,
-            finding = publications::watch_for_gap(checker, &mut self.bypasses) => StopReason::Unpublished(finding),
+            finding = publications::watch_for_unpublished(checker, &mut self.bypasses) => StopReason::Unpublished(finding),
             attached = attachments::watch(sql, settings, attachments, status) => {
                 self.attached.push(attached);
                 StopReason::PartitionAttached

@@ -113,7 +113,7 @@ fn full_snapshot_renders_every_metric() {
     facts.measurements.filled_at = Some(Timestamp::default());
     facts.measurements.standbys = vec![("db-2:5432".to_owned(), Duration::ZERO)];
     facts.measurements.backfill = Some(crate::telemetry::measurements::BackfillProgress { rows: 1, estimate: Some(2) });
-    let unclaimed = Finding::warning(walpost_core::internal::codes::ROWS_UNCLAIMED, "outbox", "rows", "");
+    let unclaimed = Finding::warning(walpost_core::codes::ROWS_UNCLAIMED, "outbox", "rows", "");
     facts.measurements.findings.replace("filters", vec![unclaimed], true);
     let page = Page::parse(&render(&facts)).unwrap();
     let mut shown: BTreeSet<&str> = page.samples.iter().map(|sample| sample.name.as_str()).collect();

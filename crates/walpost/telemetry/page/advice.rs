@@ -1,7 +1,8 @@
 //! The constant text for each problem: its title, and the next step for a caller that may not see its message.
 
-use walpost_core::internal::codes::{Advice, Code};
-use walpost_core::internal::{Finding, Severity};
+use walpost_core::codes::{Advice, Code};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
 
 const SEE_STATUS: &str = "Run `walpost status`, which shows the cause and the next step.";
 
@@ -35,7 +36,7 @@ pub(super) fn for_cause(reason: &Finding) -> Option<(Code, Advice)> {
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::internal::codes;
+    use walpost_core::codes;
 
     use super::*;
 

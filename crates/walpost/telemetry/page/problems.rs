@@ -1,8 +1,10 @@
 //! Collects what the relay knows to be wrong, and gives each problem a title.
 
-use walpost_core::internal::codes::{self, Advice};
-use walpost_core::internal::hint::Part;
-use walpost_core::internal::{Diagnostic, Finding, Hint, Severity};
+use walpost_core::codes::{self, Advice};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::{Hint, Part};
 
 use super::advice;
 use super::report::{Level, Problem, shortened};

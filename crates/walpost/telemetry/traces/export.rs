@@ -9,8 +9,9 @@ use tokio::sync::mpsc::{self, Receiver};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use walpost_core::internal::lasting::{self, Lifetime, raise};
-use walpost_core::internal::{Finding, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, raise};
 
 use super::client::Client;
 use super::options::Options;

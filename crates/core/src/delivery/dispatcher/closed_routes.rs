@@ -16,7 +16,7 @@ use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{Cause, DeadLetterId, deferral};
 use crate::port::Ticket;
 use crate::record::Record;
-use crate::router::internal::TYPE_HEADER;
+use crate::router::own_headers::TYPE_HEADER;
 use crate::time::Moment;
 use crate::util::quotable::is_quotable;
 

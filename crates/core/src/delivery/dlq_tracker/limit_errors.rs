@@ -1,7 +1,7 @@
 //! The errors that explain why a full DLQ holds delivery.
 
-use crate::diagnostic::hint::command;
 use crate::diagnostics::failure::{Class, Failure};
+use crate::problem::hint::command;
 
 pub(super) fn flood_limit_error(roots: u64, uncommitted_writes: u64, limit: u64, reason: &str) -> Failure {
     Failure::new(

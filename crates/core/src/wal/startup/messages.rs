@@ -1,7 +1,7 @@
 //! The name, message, remedy and exit code of each start state.
 
 use super::{Part, StartState};
-use crate::diagnostic::hint::command;
+use crate::problem::hint::command;
 
 /// The remedy that skips the gap.
 fn accept_gap() -> String {

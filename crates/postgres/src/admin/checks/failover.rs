@@ -1,6 +1,8 @@
 //! Checks whether the slot survives a failover, and whether commits can wait for the relay.
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 
 use crate::admin::failover::{FIRST_VERSION, Failover};
 use crate::admin::synchronous;

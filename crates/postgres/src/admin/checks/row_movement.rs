@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::internal::{Finding, Severity, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
 
 use crate::admin::inspect::InsertPath;
 use crate::client::identifier::quote_identifier;

@@ -1,6 +1,7 @@
 //! Checks that each outbox exists, has the columns that its router needs, and is fully published.
 
-use walpost_core::internal::{Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 

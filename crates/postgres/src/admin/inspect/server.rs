@@ -1,7 +1,9 @@
 //! Reads the server's settings and the attributes of the connected role.
 
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
 use walpost_core::position::{SystemIdentifier, Timeline};
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use walpost_core::internal::codes;
+use walpost_core::codes;
 
 use super::{ConnectionSettings, Endpoint, Host, Secret, TlsMode};
 use crate::client::error::Error;

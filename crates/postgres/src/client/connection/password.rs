@@ -1,14 +1,18 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Gets the password for each new connection, so that a rotated secret takes effect without a restart.
 
 mod command;
-pub(crate) mod token;
+pub mod token;
 
 use std::fmt;
 use std::panic::RefUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use walpost_core::internal::{Finding, codes, lasting};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting;
 
 use super::{ConnectionSettings, Endpoint, Secret, passfile};
 use crate::client::error::Error;

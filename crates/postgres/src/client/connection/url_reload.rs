@@ -1,9 +1,13 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Follows a connection string that a secrets manager rewrites, possibly with a new user for each lease.
 
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
-use walpost_core::internal::{Finding, codes, lasting};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting;
 
 use super::ConnectionSettings;
 use super::password::Reload;

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use walpost_core::internal::hint::command;
+use walpost_core::problem::hint::command;
 
 use super::{Error, Phase, ServerError};
 

@@ -10,7 +10,7 @@ use openssl::x509::X509;
 use openssl::x509::store::{X509Lookup, X509StoreBuilderRef};
 use openssl::x509::verify::X509VerifyFlags;
 
-use walpost_core::internal::codes;
+use walpost_core::codes;
 
 use super::internal;
 use crate::client::connection::TlsMode;

@@ -1,7 +1,8 @@
 //! Adopts the rows that an instance without their table has deferred. They become parked rows that are due for replay.
 
 use walpost_core::dlq::admin::FOLLOWS;
-use walpost_core::internal::deferral::{Adoption, UNLISTED_PREFIX};
+use walpost_core::dlq::deferral::UNLISTED_PREFIX;
+use walpost_core::router::adoption::Adoption;
 use walpost_core::router::outbox::{self, Outbox};
 use walpost_core::table::TableName;
 

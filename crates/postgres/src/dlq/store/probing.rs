@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use walpost_core::dlq::DeadLetterId;
-use walpost_core::internal::deferral::{Deferral, SEPARATOR};
+use walpost_core::dlq::deferral::{Deferral, SEPARATOR};
 use walpost_core::time::Moment;
 
 use super::{DlqTable, reason};

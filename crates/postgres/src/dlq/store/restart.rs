@@ -2,8 +2,8 @@
 
 use tokio_postgres::types::PgLsn;
 use walpost_core::dlq::DeadLetter;
-use walpost_core::internal::deferral::Adoption;
 use walpost_core::position::NO_TIMELINE;
+use walpost_core::router::adoption::Adoption;
 use walpost_core::router::outbox::{self, Outbox};
 
 use super::DlqTable;
@@ -27,7 +27,7 @@ pub(super) struct EarlierEntries {
 
 impl DlqTable {
     /// Finds the tables whose open entries are [in WAL
-    /// order](walpost_core::internal::deferral::Deferral::in_wal_order). The oldest entry shows whether the columns of
+    /// order](walpost_core::dlq::deferral::Deferral::in_wal_order). The oldest entry shows whether the columns of
     /// the key have changed.
     pub(super) async fn find_tables_in_wal_order(&mut self, outboxes: &[Outbox]) -> Result<(), Error> {
         let relay = self.relay.clone();

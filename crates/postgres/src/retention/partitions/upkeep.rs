@@ -1,3 +1,5 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
 //! Creates and drops partitions without reading a large table under a lock that blocks writers.
 
 use walpost_core::table::TableName;
@@ -6,8 +8,8 @@ use super::Partition;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field};
-use crate::history::deletes::DeleteRecorder;
-use crate::horizon;
+use crate::own_records::history::deletes::DeleteRecorder;
+use crate::own_records::horizon;
 
 /// The server reads the whole default partition for each new partition, while it locks out all writers.
 const MAX_DEFAULT_BYTES: i64 = 2 << 20;

@@ -9,7 +9,7 @@ use crate::catalog_sql::partition_tree;
 use crate::client::error::{Error, Phase, ServerError};
 use crate::client::identifier::{do_block, quote_literal};
 use crate::client::sql::{FINISH_WITHOUT_CLIENT, field};
-use crate::history::deletes::DeleteRecorder;
+use crate::own_records::history::deletes::DeleteRecorder;
 
 /// The SQLSTATE with which the transaction undoes a delete that has changed other rows too.
 const HAS_SIDE_EFFECTS: &str = "WP002";

@@ -3,7 +3,10 @@
 //! Its default privileges give each new table in the schema `public` to the roles `anon` and `authenticated`. The key
 //! for `anon` is public, so every visitor could read the events, and insert events of their own.
 
-use walpost_core::internal::{Finding, Hint, Severity, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use crate::client::error::Error;

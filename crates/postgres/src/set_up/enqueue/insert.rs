@@ -1,8 +1,9 @@
 //! Builds the part of `walpost.enqueue` that depends on the table.
 
+use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::internal::{Finding, codes};
-use walpost_core::router::internal::Source;
+use walpost_core::problem::finding::Finding;
+use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{self, Options};
 

@@ -1,6 +1,8 @@
 //! Checks the function `walpost.enqueue` that a database already has.
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 
 use crate::client::error::Error;

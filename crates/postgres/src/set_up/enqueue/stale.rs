@@ -3,8 +3,10 @@
 //! It compares the function's `INSERT` with the catalog. Letting the server plan that statement would run code that the
 //! function's owner controls.
 
+use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 

@@ -8,7 +8,7 @@ use crate::catalog_sql::published_tables;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{Session, field, table_name};
-use crate::erased::may_read;
+use crate::own_records::erased::may_read;
 use crate::poll::sql::{oid_of, with_partitions};
 use crate::poll::{Options, Statuses};
 use crate::set_up::access::foreign_code::{self, ForeignCode, Part};

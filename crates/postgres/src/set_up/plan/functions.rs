@@ -1,6 +1,7 @@
 //! Plans the functions in the schema `walpost`.
 
-use walpost_core::internal::{Finding, Severity};
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
 
 use super::Planner;
 use super::ownership::hand_over;

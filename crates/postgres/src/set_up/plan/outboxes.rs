@@ -1,6 +1,8 @@
 //! Plans the missing outboxes of WAL mode.
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use super::{Planner, subject_of};

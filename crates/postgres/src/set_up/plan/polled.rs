@@ -6,8 +6,11 @@ mod indexes;
 mod lost_state;
 mod numbering;
 
-use walpost_core::internal::codes::Code;
-use walpost_core::internal::{Finding, Hint, Severity, codes};
+use walpost_core::codes;
+use walpost_core::codes::Code;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 
 use super::{Plan, Planner, subject_of};

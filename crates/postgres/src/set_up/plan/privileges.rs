@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 
 use super::relay_tables::is_in_schema;
 use super::{Difference, Planner, subject_of};

@@ -1,6 +1,8 @@
 //! Plans the publications, and the records of the outboxes in them.
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{Input, outbox};
 use walpost_core::table::TableName;
@@ -12,7 +14,7 @@ use crate::admin::publication_sql::{self, table_list};
 use crate::admin::recorded_sql;
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
 use crate::objects::{Object, RelayTable};
-use crate::outbox_records::record_sql;
+use crate::own_records::outbox_records::record_sql;
 use crate::set_up::step::Execution;
 use crate::set_up::{Action, Caller, Facts, Step, WalSource};
 

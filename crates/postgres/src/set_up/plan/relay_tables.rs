@@ -1,6 +1,8 @@
 //! Plans the schema `walpost` and the relay's own tables.
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use super::Planner;

@@ -1,8 +1,9 @@
 //! Plans the replication slot.
 
-use walpost_core::internal::hint::command;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::codes;
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::{Hint, command};
 use walpost_core::wal::startup::{SlotKind, SlotState};
 
 use super::Planner;

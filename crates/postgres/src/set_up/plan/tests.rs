@@ -100,7 +100,7 @@ fn administrator_without_superuser_hands_over_only_what_postgres_allows() {
     facts.role.is_superuser = false;
     let refused = plan(&wanted, &facts);
     assert!(handovers(&refused).is_empty() && grantees(&refused).is_empty());
-    assert!(refused.findings[0].code == walpost_core::internal::codes::OWNER_LACKS_ACCESS, "{refused:?}");
+    assert!(refused.findings[0].code == walpost_core::codes::OWNER_LACKS_ACCESS, "{refused:?}");
     facts.owners.as_mut().unwrap().roles.get_mut("app").unwrap().creates_in.push("public".to_owned());
     assert_eq!(handovers(&plan(&wanted, &facts)), ["TABLE public.a: app"]);
 }

@@ -1,7 +1,7 @@
 //! The released items of `poll::setup`.
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::released;
+use walpost_core::diagnostics::text_finding::TextFinding;
+use walpost_core::problem::finding::released;
 use walpost_core::router::outbox::Outbox;
 
 use crate::admin::inspect::Table;
@@ -51,9 +51,9 @@ pub struct Plan {
     /// The changes.
     pub steps: Vec<Step>,
     /// The problems that the steps do not solve. An error prevents the setup.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<TextFinding>,
     /// The privileges that the session's role lacks to run the relay.
-    pub missing_privileges: Vec<Finding>,
+    pub missing_privileges: Vec<TextFinding>,
 }
 
 impl Step {
@@ -106,7 +106,7 @@ impl Plan {
         let after = set_up::plan(&wanted, &facts);
         let problems = after.findings.into_iter().chain(after.missing_privileges);
         let known = [before.findings, before.missing_privileges].concat();
-        self.findings.extend(problems.filter(|finding| !known.contains(finding)).map(Finding::from));
+        self.findings.extend(problems.filter(|finding| !known.contains(finding)).map(TextFinding::from));
         self.steps.extend(after.steps.into_iter().filter(|step| step.action == Action::Grant).map(Step::of));
         Ok(())
     }
@@ -139,7 +139,7 @@ pub async fn enqueue_step(
     outbox: &Outbox,
     (table, new_columns): (Option<&Table>, &[&str]),
     schedule: &str,
-) -> Result<Result<Step, Finding>, Error> {
+) -> Result<Result<Step, TextFinding>, Error> {
     let columns = Columns { table: table.cloned(), added: new_columns.to_vec() };
     let mut sql = match enqueue::sql(outbox, &columns, schedule) {
         Ok(sql) => sql,

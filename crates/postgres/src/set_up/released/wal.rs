@@ -3,10 +3,12 @@
 #[cfg(test)]
 mod tests;
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::released;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::finding::released;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;
 
@@ -286,7 +288,7 @@ pub fn added_tables(settings: &SetupSettings, facts: &Facts) -> Vec<TableName> {
 ///
 /// # Errors
 /// The session has ended.
-pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Result<Vec<Finding>, Error> {
+pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Result<Vec<TextFinding>, Error> {
     set_up::review(session, subject, &facts.complete()).await.map(released)
 }
 

@@ -7,7 +7,7 @@
 
 use tokio_postgres::Row;
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::wal::internal::{Location, NameLookup, NameRequest, Schema, Schemas, Snapshot};
+use walpost_core::table::name_lookup::{Location, NameLookup, NameRequest, Schema, Schemas, Snapshot};
 
 use super::LossyText;
 use crate::client::error::Error;

@@ -9,14 +9,14 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::setup::{Batch, Caller, Step};
+use walpost_postgres::set_up::{Batch, Caller, Step};
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::commands::init::summary::Summary;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
-use crate::operations::polled::{Polled, refuse_errors};
-use crate::operations::wanted::Extras;
+use crate::operations::setting_up::polled::{Polled, refuse_errors};
+use crate::operations::setting_up::wanted::Extras;
 
 /// How long one step waits for its lock in total.
 const WAIT_LIMIT: Duration = Duration::from_secs(300);

@@ -6,17 +6,19 @@
 //!
 //! Any other change skips no row. Before a handover, however, walpost has no records in which it could note that.
 
-use walpost_core::internal::{Diagnostic, Hint, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::inspect::{self, Publication};
+use walpost_postgres::admin::publication_change::PublicationChange;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::continuity::PublicationChange;
 
 use super::refusal;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::operations::{added_outboxes, switch};
+use crate::operations::reconfiguring::{added_outboxes, switch};
 use crate::output;
 
 /// Refuses the change while another program reads the slot, and otherwise warns of the slot's backlog.

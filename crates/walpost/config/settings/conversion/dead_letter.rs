@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use walpost_core::delivery::attempts::{RetryLimit, RetryLimits};
 use walpost_core::dlq::{Keep, OnBadRow, OnClosedRoute, Policy};
-use walpost_core::internal::{RetryLimit, RetryLimits};
 
 use super::super::{DeadLetter, DlqStoreKind, Sink};
 use super::Conversion;

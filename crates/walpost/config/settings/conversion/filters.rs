@@ -1,6 +1,6 @@
 //! Validates the filters of an `[[outbox]]`.
 
-use walpost_core::router::internal::Filter;
+use walpost_core::router::filter::Filter;
 
 use super::Conversion;
 use crate::config::field::Field;

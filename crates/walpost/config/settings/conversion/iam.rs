@@ -2,8 +2,8 @@
 
 use walpost_aws::rds::{self, Login};
 use walpost_postgres::ConnectionSettings;
+use walpost_postgres::client::connection::password::token::{TokenRequest, with_tokens};
 use walpost_postgres::client::connection::{Host, TlsMode};
-use walpost_postgres::internal::{TokenRequest, with_tokens};
 
 use super::Conversion;
 use crate::config::raw;

@@ -1,7 +1,7 @@
 //! Validates `[outbox.json_fields]`, and keeps those fields from publishing what a rule redacts.
 
 use walpost_core::router::Router;
-use walpost_core::router::internal::{JsonField, Source};
+use walpost_core::router::json_field::{JsonField, Source};
 use walpost_events::redact::{Path, Redactor};
 
 use super::Conversion;

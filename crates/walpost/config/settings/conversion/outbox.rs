@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use walpost_core::router::internal::TimeZone;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::router::time_zone::TimeZone;
 use walpost_core::router::{Extensions, Input, Router};
 use walpost_core::table::TableName;
 use walpost_postgres::snapshot::Selection;

@@ -1,7 +1,7 @@
 //! Collects the router's options from `[outbox.router]`, the plain keys of `[[outbox]]`, and the layout.
 
-use walpost_core::internal::topic_name;
 use walpost_core::router::{Options, Router, Target};
+use walpost_core::util::topic_name;
 
 use super::Conversion;
 use crate::config::field::Field;

@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{self, BufRead, Read as _};
 use std::path::Path;
 
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
 use walpost_events::Key;
 
 use super::{OpenError, Summary, name_of_content, read};

@@ -13,7 +13,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::Cursors;
 
 use crate::backends::sink::SelectedSink;
-use crate::operations::backfill;
+use crate::operations::recovering::backfill;
 
 /// A checkpoint store that turns each synthetic position into a cursor, and writes that to `walpost.backfill`.
 #[derive(Debug, Clone)]

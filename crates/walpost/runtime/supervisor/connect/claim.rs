@@ -1,17 +1,17 @@
 //! Steps 3 and 4: fences the previous producer, and claims the checkpoint.
 
-use walpost_core::internal::continuity::Event;
-use walpost_core::internal::lasting::Lifetime;
+use walpost_core::continuity::Occasion;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch};
+use walpost_core::problem::lasting::Lifetime;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 
 use crate::backends::factory;
-use crate::operations::continuity;
-use crate::operations::reused_ids;
+use crate::operations::checking::reused_ids;
+use crate::operations::reconfiguring::{added_outboxes, destination};
+use crate::operations::recovering::continuity;
 use crate::operations::rows::discarded;
-use crate::operations::{added_outboxes, destination};
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::supervisor::continuity::{Checker, report_adoptions};
 use crate::runtime::supervisor::decide::AttemptEnd;
@@ -60,7 +60,7 @@ impl Supervisor {
         };
         let follows_old_version = records.iter().any(|record| record.ignored_since.is_some());
         if follows_old_version || self.settings.all_outboxes().iter().any(lacks_record) {
-            report_adoptions(&continuity::apply(sql, &self.settings, Event::Takeover).await?);
+            report_adoptions(&continuity::apply(sql, &self.settings, Occasion::Takeover).await?);
         }
         destination::adopt(sql, &self.configured, self.walsender.pid).await?;
         continuity::claim(sql, &self.settings, server, stored.as_ref()).await?;
@@ -69,7 +69,7 @@ impl Supervisor {
         }
         discarded::record_drops_in_table(sql, &self.settings).await;
         // Before the claim, which would hide that there was no checkpoint.
-        let start = Event::Start { position: *position, has_checkpoint: stored.is_some() };
+        let start = Occasion::Start { position: *position, has_checkpoint: stored.is_some() };
         let status = self.recorder.status();
         let attachments = &observed.outboxes.attachments;
         let last_check = self.watches.last_check();

@@ -6,8 +6,8 @@ use walpost_core::position::Checkpoint;
 use walpost_postgres::client::sql;
 
 use crate::backends::dlq::AnyDlq;
-use crate::operations::backfill;
-use crate::operations::backfill::Pending;
+use crate::operations::recovering::backfill;
+use crate::operations::recovering::backfill::Pending;
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::supervisor::decide::AttemptEnd;
 

@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::lasting::{self, Lifetime, log_finding};
-use walpost_core::internal::{Finding, codes};
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::sessions::announce_different_standby;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::sessions::announce_different_standby;
 
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::{checkpoint, factory};
-use crate::operations::destination;
-use crate::operations::gap::unfinished;
-use crate::operations::switch;
+use crate::operations::reconfiguring::{destination, switch};
+use crate::operations::recovering::lost_slot::unfinished;
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::supervisor::decide::AttemptEnd;
 use crate::runtime::supervisor::progress::LastSession;

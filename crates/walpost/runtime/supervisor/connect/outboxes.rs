@@ -1,18 +1,19 @@
 //! The second half of step 1: checks the outboxes, and reads which tables the stream will include.
 
-use walpost_core::internal::deferral::UnlistedTable;
-use walpost_core::internal::lasting::log_finding;
+use walpost_core::dlq::deferral::UnlistedTable;
+use walpost_core::problem::lasting::log_finding;
 use walpost_core::table::TableName;
+use walpost_postgres::admin::checks::{self, Coverage};
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::preflight;
-use walpost_postgres::internal::retention::Attachments;
+use walpost_postgres::retention::attachments::Attachments;
 
 use crate::backends::factory;
-use crate::operations::continuity;
-use crate::operations::orphaned_dlq::LookupError;
+use crate::operations::checking::schema_check;
+use crate::operations::reconfiguring::orphaned_dlq::LookupError;
+use crate::operations::reconfiguring::{added_outboxes, orphaned_dlq};
+use crate::operations::recovering::continuity;
 use crate::operations::rows::origin;
-use crate::operations::{added_outboxes, orphaned_dlq, schema_check};
 use crate::runtime::supervisor::decide::AttemptEnd;
 use crate::runtime::supervisor::{Supervisor, attachments};
 
@@ -25,7 +26,7 @@ pub(super) struct CheckedOutboxes {
     /// The first candidate for the horizon.
     pub(super) sample: origin::Sample,
     /// How the outboxes are published.
-    pub(super) coverage: preflight::Coverage,
+    pub(super) coverage: Coverage,
     /// The attached partitions that the stream includes.
     pub(super) attachments: Attachments,
     pub(super) unlisted: Vec<UnlistedTable>,
@@ -48,7 +49,7 @@ impl Supervisor {
     }
 
     /// Checks that the publications cover the outboxes.
-    async fn check_publications(&mut self, sql: &sql::Session) -> Result<preflight::Coverage, AttemptEnd> {
+    async fn check_publications(&mut self, sql: &sql::Session) -> Result<Coverage, AttemptEnd> {
         let published = match self.watches.read_publications(sql, &self.settings, self.recorder.status()).await? {
             Ok(published) => published,
             Err(finding) => {
@@ -59,12 +60,12 @@ impl Supervisor {
         };
         let subject = factory::subject(&self.settings);
         if !self.milestones.has_streamed {
-            for filter in preflight::filters(&published, &subject) {
+            for filter in checks::filters(&published, &subject) {
                 log_finding!(&filter);
             }
             self.check_before_first_stream(sql, &published).await?;
         }
-        Ok(preflight::Coverage::of(&published, &subject))
+        Ok(Coverage::of(&published, &subject))
     }
 
     /// Checks the encoding and the outboxes' columns, and searches for orphaned dead letters.
@@ -74,7 +75,7 @@ impl Supervisor {
         published: &[inspect::Publication],
     ) -> Result<(), AttemptEnd> {
         let encoding = inspect::encoding(sql).await?;
-        if let Some(finding) = preflight::encoding(&encoding) {
+        if let Some(finding) = checks::encoding(&encoding) {
             log_finding!(&finding);
         }
         let mismatches = schema_check::of_outboxes(sql, &self.settings, published).await?;

@@ -1,13 +1,13 @@
 //! Step 2: starts the stream, which acquires the slot.
 
 use walpost_core::router::Input;
-use walpost_core::wal::internal::Reassembler;
+use walpost_core::wal::reassembly::Reassembler;
 use walpost_postgres::admin::inspect;
-use walpost_postgres::internal::report::Walsender;
-use walpost_postgres::internal::streaming;
+use walpost_postgres::wal::report::Walsender;
 use walpost_postgres::wal::stream::Stream;
+use walpost_postgres::wal::streaming;
 
-use crate::operations::backfill;
+use crate::operations::recovering::backfill;
 use crate::runtime::supervisor::decide::AttemptEnd;
 use crate::runtime::supervisor::{Supervisor, synchronous};
 

@@ -3,8 +3,8 @@
 
 use std::io::ErrorKind;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::codes;
 use walpost_core::position::Timeline;
 use walpost_core::table::TableName;
 use walpost_postgres::checkpoint::Error as StoreError;

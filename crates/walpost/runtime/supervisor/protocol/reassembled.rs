@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::port::Source;
 use walpost_core::protocol::frame::{Frame, StatusUpdate};
-use walpost_core::wal::internal::{Committed, Reassembler};
+use walpost_core::wal::reassembly::{Committed, Reassembler};
 use walpost_postgres::client::error::{Class, Error};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::streaming;
 use walpost_postgres::wal::stream::Stream;
+use walpost_postgres::wal::streaming;
 
 use super::{Change, Switch};
 

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use tracing::Level;
 use tracing::field::{Field, Visit};
-use walpost_core::internal::codes::{self, Code};
+use walpost_core::codes::{self, Code};
 
 #[derive(Debug)]
 pub(super) struct Event {

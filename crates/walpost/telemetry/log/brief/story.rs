@@ -6,9 +6,12 @@
 use std::time::{Duration, Instant};
 
 use tracing::Level;
-use walpost_core::internal::codes::{self, Code, Nature};
-use walpost_core::internal::rows::Name;
-use walpost_core::internal::{Finding, Hint, deferral, leading_code};
+use walpost_core::codes::{self, Code, Nature};
+use walpost_core::dlq::deferral;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::text::leading_code;
+use walpost_core::rows::Name;
 
 use super::event::Event;
 use crate::output::Problem;

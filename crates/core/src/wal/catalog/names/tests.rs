@@ -5,8 +5,8 @@ use smallvec::SmallVec;
 use super::*;
 use crate::router::{Extensions, Options, Router};
 use crate::table::description::Description;
+use crate::table::name_lookup::Schema;
 use crate::wal::catalog::Lookup;
-use crate::wal::internal::Schema;
 
 fn name(text: &str) -> TableName {
     let (schema, table) = text.split_once('.').unwrap();

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use crate::delivery::attempts::{RetryLimit, RetryLimits};
 use crate::dlq::{OnBadRow, OnClosedRoute, Policy};
-use crate::internal::{RetryLimit, RetryLimits};
 use crate::util::random::Random;
 use crate::wal::feedback;
 use crate::wal::session::options::Options;

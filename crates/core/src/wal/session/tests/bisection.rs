@@ -259,7 +259,7 @@ fn backoff_grows_for_failing_record_while_later_records_succeed() {
 #[test]
 fn each_bad_row_is_sent_alone_as_often_as_its_limit_allows() {
     let mut driver = Driver::keyless(9);
-    let row = crate::internal::RetryLimit { attempts: Some(3), time: None };
+    let row = crate::delivery::attempts::RetryLimit { attempts: Some(3), time: None };
     driver.session.dispatcher.retry_limits = RetryLimits { row, ..RetryLimits::default() };
     let outcome = driver.drain(|ticket| ticket % 4 == 2);
     let attempts = |ticket| outcome.batches.iter().filter(|batch| **batch == [ticket]).count();

@@ -1,8 +1,9 @@
 //! Reports the columns and settings of an existing table that poll mode cannot work with.
 
+use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::{Hint, codes};
+use walpost_core::problem::hint::Hint;
 
 use super::TablePlanner;
 use crate::client::identifier::quote_literal;

@@ -3,8 +3,8 @@
 //! Existing rows are numbered in the order of their times. An identity column would number them in physical order, in
 //! which an updated row comes after newer ones.
 
+use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::codes;
 use walpost_core::table::TableName;
 
 use super::TablePlanner;

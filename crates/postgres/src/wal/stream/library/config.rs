@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use pgwire_replication::{Lsn as WireLsn, ReplicationConfig, SslMode, TlsConfig};
 
-use walpost_core::internal::codes;
+use walpost_core::codes;
 
 use crate::client::connection::tls_options::{Files, Roots};
 use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, Host, TlsMode};

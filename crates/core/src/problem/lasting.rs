@@ -1,0 +1,64 @@
+//! Reports a lasting condition from any crate.
+//!
+//! `raise!` logs a finding, and adds it to those of the running relay. The status page, `walpost status`, the metric
+//! `walpost_findings` and its alerts all read that list. A command has no list, so there the finding is only logged.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use super::finding::Finding;
+use crate::codes::Code;
+use crate::diagnostics::finding::Severity;
+pub use crate::{unstable_log_finding as log_finding, unstable_raise as raise};
+
+/// How long a condition is shown after it was last raised.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lifetime {
+    /// Until [`clear`] reports the end of its cause.
+    UntilCleared,
+    /// For this time at most. It suits a condition whose end the relay cannot see.
+    For(Duration),
+}
+
+impl Lifetime {
+    /// The lifetime of a finding about something that has happened, and that no check can see again.
+    pub const HOUR: Self = Self::For(Duration::from_hours(1));
+
+    /// The lifetime of a finding that is raised again about once a minute while its cause lasts.
+    pub const UNLESS_RENEWED: Self = Self::For(Duration::from_mins(3));
+}
+
+/// The list of the relay's findings.
+pub trait Findings: Send + Sync {
+    /// Adds a finding, or replaces the one with the same code and subject.
+    fn show(&self, finding: Finding, lifetime: Lifetime);
+
+    /// Removes the finding with this code and subject, if there is one.
+    fn clear(&self, code: Code, subject: &str);
+}
+
+static FINDINGS: OnceLock<Box<dyn Findings>> = OnceLock::new();
+
+/// Sends the conditions of this process to a list. Only the first call has an effect.
+pub fn show_in(findings: impl Findings + 'static) {
+    FINDINGS.get_or_init(|| Box::new(findings));
+}
+
+/// Shows a condition that is already logged.
+pub fn show(finding: Finding, lifetime: Lifetime) {
+    if let Some(findings) = FINDINGS.get() {
+        findings.show(finding, lifetime);
+    }
+}
+
+/// Shows a weak setting that is already logged. It becomes a note, because the operator may have chosen it.
+pub fn show_setting(finding: Finding, lifetime: Lifetime) {
+    show(Finding { severity: Severity::Note, ..finding }, lifetime);
+}
+
+/// Reports that a condition has ended.
+pub fn clear(code: Code, subject: &str) {
+    if let Some(findings) = FINDINGS.get() {
+        findings.clear(code, subject);
+    }
+}

@@ -1,0 +1,38 @@
+//! The macros that log a finding. They expand in the caller, so that its module is the target of the log event.
+
+/// Unstable: logs a finding at the level of its severity, with any further fields. The calling crate must depend on
+/// `tracing`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! unstable_log_finding {
+    (@at $level:ident, $finding:ident $(, $($fields:tt)+)?) => {
+        ::tracing::$level!(
+            code = $finding.code.name(),
+            subject = (!$finding.subject.is_empty()).then_some($finding.subject.as_str()),
+            $($($fields)+,)?
+            reason = $finding.cause.as_deref(),
+            remedy = (!$finding.hint.is_empty()).then(|| $finding.hint.to_string()),
+            "{}",
+            $finding.message
+        )
+    };
+    ($finding:expr $(, $($fields:tt)+)?) => {{
+        let finding: &$crate::problem::finding::Finding = $finding;
+        match finding.severity {
+            $crate::diagnostics::finding::Severity::Error => $crate::unstable_log_finding!(@at error, finding $(, $($fields)+)?),
+            $crate::diagnostics::finding::Severity::Warning => $crate::unstable_log_finding!(@at warn, finding $(, $($fields)+)?),
+            $crate::diagnostics::finding::Severity::Note => $crate::unstable_log_finding!(@at info, finding $(, $($fields)+)?),
+        }
+    }};
+}
+
+/// Unstable: logs a finding with any further fields, and shows it for a [`Lifetime`].
+#[doc(hidden)]
+#[macro_export]
+macro_rules! unstable_raise {
+    ($finding:expr, $lifetime:expr $(, $($fields:tt)+)?) => {{
+        let finding = $finding;
+        $crate::unstable_log_finding!(&finding $(, $($fields)+)?);
+        $crate::problem::lasting::show(finding, $lifetime);
+    }};
+}

@@ -1,0 +1,14 @@
+//! Unstable: only walpost's own crates may use this path.
+//!
+//! What a relay remembers in the schema `walpost`, beside its checkpoint, its dead letters and its leases.
+
+pub mod destination;
+pub mod dropped;
+pub mod erased;
+pub mod history;
+pub mod horizon;
+pub mod origin;
+pub mod outbox_records;
+pub mod publisher;
+pub mod sequences;
+pub mod statistics;

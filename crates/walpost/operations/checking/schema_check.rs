@@ -1,0 +1,91 @@
+//! Checks that each outbox table, as the catalog describes it now, has the columns and types that its router needs.
+//!
+//! A mismatch would make every row fail, so the relay refuses to start, and `walpost check` reports it in advance. No
+//! rows are lost while the operator fixes the configuration or the table. Rows written to the WAL before the table was
+//! altered also wait, even though they may still match.
+//!
+//! Schema changes during streaming are not checked here. Each row is then validated against the schema that it arrives
+//! with.
+
+pub(crate) mod local_time;
+
+use walpost_core::codes;
+use walpost_core::diagnostics::text_finding::TextFinding;
+use walpost_core::problem::finding::Finding;
+use walpost_core::protocol::pgoutput::{Column, Relation};
+use walpost_core::router::outbox::Outbox;
+use walpost_core::table::description::{ColumnDescription, Description};
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::{Publication, Table};
+use walpost_postgres::admin::{checks, inspect};
+use walpost_postgres::client::sql;
+
+use crate::backends::factory;
+use crate::config::Settings;
+use crate::operations::rows::tables::is_published;
+
+/// Returns the schema mismatches of every outbox table that exists.
+///
+/// # Errors
+/// Fails if the catalog cannot be read.
+pub async fn of_outboxes(
+    sql: &sql::Session,
+    settings: &Settings,
+    publications: &[Publication],
+) -> Result<Vec<Finding>, PostgresError> {
+    let mut found = Vec::new();
+    for (outbox, subject) in settings.outboxes().iter().zip(factory::subject(settings).outboxes) {
+        let inspected = inspect::inspect_table(sql, &subject).await?;
+        found.extend(inspected.found.iter().flat_map(|table| mismatches(outbox, table, publications)));
+    }
+    Ok(found)
+}
+
+/// Returns a finding if dead letters are configured to store row references and an outbox does not support them.
+///
+/// # Errors
+/// Fails if the catalog cannot be read.
+pub async fn of_references(
+    sql: &sql::Session,
+    settings: &Settings,
+    publications: &[Publication],
+) -> Result<Option<Finding>, PostgresError> {
+    let outboxes = factory::subject(settings).outboxes;
+    for subject in outboxes.iter().filter(|_| settings.dead_letter().keeps_references()) {
+        let inspected = inspect::inspect_table(sql, subject).await?;
+        if let Some(finding) = checks::unreferable(&inspected, publications) {
+            return Ok(Some(finding));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the mismatches that would make every row of an outbox fail: required columns that are not published or have
+/// an unsupported type.
+#[must_use]
+pub fn of_outbox(outbox: &Outbox, table: &Table, publications: &[Publication]) -> Vec<TextFinding> {
+    walpost_core::problem::finding::released(mismatches(outbox, table, publications))
+}
+
+/// Like [`of_outbox`], with typed findings.
+pub(crate) fn mismatches(outbox: &Outbox, table: &Table, publications: &[Publication]) -> Vec<Finding> {
+    let columns = table.description.columns.iter();
+    let published = columns.filter(|column| is_published(&column.name, outbox, table, publications));
+    let relation = Relation {
+        id: 0,
+        namespace: &outbox.table.schema,
+        name: &outbox.table.table,
+        replica_identity: b'd',
+        columns: published.map(|column| to_pgoutput_column(column, &table.description)).collect(),
+    };
+    let remedy = "add the column, change its type, or name another column in [[outbox]]";
+    let subject = format!("outbox {}", outbox.table);
+    let binding = outbox.router.bind(&relation, &table.description);
+    binding.errors().map(|error| Finding::parse(codes::COLUMN_MISSING, &subject, &error.reason).also(remedy)).collect()
+}
+
+/// Converts a column to the form that the router binds, with a domain resolved to its base type.
+pub(crate) fn to_pgoutput_column<'a>(column: &'a ColumnDescription, description: &Description) -> Column<'a> {
+    let ColumnDescription { name, type_id, type_modifier, .. } = column;
+    Column { flags: 0, name, type_id: description.base_of(*type_id), type_modifier: *type_modifier }
+}

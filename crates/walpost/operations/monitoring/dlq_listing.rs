@@ -1,0 +1,97 @@
+//! Reads the oldest failed rows for the status page, from the DLQ's store or from a polled outbox.
+
+use std::time::Duration;
+
+use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
+use walpost_core::rows::Reason;
+use walpost_postgres::poll::Blocking;
+
+use crate::backends::dlq_admin::AnyDlqAdmin;
+use crate::config::Settings;
+use crate::config::settings::DlqStoreKind;
+use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
+use crate::operations::rows::dead_letters::{name_of, reason_of, reason_of_polled};
+use crate::operations::setting_up::polled::Polled;
+use crate::telemetry::page::dead_letters::ListingCache;
+use crate::telemetry::page::report::{FailedRow, Listing, shortened};
+
+const MAX_ROWS: u32 = 20;
+
+/// The timeout for one listing. It exceeds the time that the Kafka store waits for open transactions.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns a cache that reads the configured store on demand.
+pub(crate) fn cache(settings: &Settings) -> ListingCache {
+    // Listing a topic means reading all of it, so it happens less often.
+    let is_topic = matches!(settings.dead_letter().store(), DlqStoreKind::Kafka(_));
+    let settings = settings.clone();
+    ListingCache::new(Duration::from_secs(if is_topic { 60 } else { 10 }), move || {
+        load(&settings).unwrap_or_else(|error| {
+            let message = format!("[dlq_unreadable] cannot read the dead letters: {}", error.coded_message());
+            Listing { rows: Vec::new(), error: Some(shortened(&message)) }
+        })
+    })
+}
+
+fn load(settings: &Settings) -> Result<Listing, CommandError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    let outcome = runtime.block_on(async { tokio::time::timeout(TIMEOUT, query(settings)).await });
+    runtime.shutdown_timeout(Duration::from_secs(2));
+    let timed_out = || Listing {
+        rows: Vec::new(),
+        error: Some(format!("[dlq_unreadable] cannot read the dead letters: no response in {} s", TIMEOUT.as_secs())),
+    };
+    Ok(outcome.unwrap_or_else(|_| Ok(timed_out()))?)
+}
+
+async fn query(settings: &Settings) -> Result<Listing, SetupError> {
+    let filter = Filter {
+        causes: vec![CauseKind::Row, CauseKind::Route],
+        states: State::OPEN.to_vec(),
+        limit: Some(MAX_ROWS),
+        ..Filter::default()
+    };
+    if let Some(polled) = Polled::of(settings) {
+        let sql = polled.settings.connect(TIMEOUT).await?;
+        let rows = polled.open(&sql, None).await?.blocking(&sql, &filter).await?;
+        return Ok(Listing { rows: rows.into_iter().map(from_outbox).collect(), error: None });
+    }
+    let admin = AnyDlqAdmin::open(settings).await.map_err(SetupError::Letters)?;
+    let mut rows = admin.list(&filter, -1).await.map_err(SetupError::Letters)?;
+    // Many deferred rows must not hide a failed one.
+    if rows.iter().any(|entry| reason_of(entry) == Reason::Deferred) {
+        let after = rows.last().map_or(-1, |entry| entry.id);
+        let rejected = Filter { causes: vec![CauseKind::Row], ..filter };
+        rows.extend(admin.list(&rejected, after).await.map_err(SetupError::Letters)?);
+    }
+    let error = admin.warnings().first().map(|warning| shortened(warning));
+    Ok(Listing { rows: rows.into_iter().map(from_store).collect(), error })
+}
+
+fn from_store(entry: Listed) -> FailedRow {
+    FailedRow {
+        id: entry.id,
+        state_name: name_of(&entry).to_string(),
+        leaves_by_itself: reason_of(&entry) == Reason::Deferred,
+        state: entry.state,
+        age_seconds: Some(entry.age.as_secs()),
+        destination: entry.topic.or(entry.route).as_deref().map(shortened),
+        key: entry.key.as_deref().map(shortened),
+        reason: entry.reason.as_deref().map(shortened),
+    }
+}
+
+fn from_outbox(row: Blocking) -> FailedRow {
+    FailedRow {
+        id: row.id,
+        state_name: reason_of_polled(&row).name().to_string(),
+        leaves_by_itself: reason_of_polled(&row) == Reason::Retrying,
+        state: row.state,
+        age_seconds: row.age.map(|age| age.as_secs()),
+        destination: row.route.as_deref().map(shortened),
+        key: row.key.as_deref().map(shortened),
+        reason: row.reason.as_deref().map(shortened),
+    }
+}

@@ -1,0 +1,110 @@
+//! Selects the events that `walpost tail` and `walpost replay` read.
+
+use serde::{Deserialize, Serialize};
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::record::Record;
+use walpost_core::router::filter::Filter;
+use walpost_core::router::outbox::{Outbox, Outboxes};
+use walpost_postgres::admin::inspect::Publication;
+use walpost_postgres::admin::inspect::table::table_shape;
+use walpost_postgres::client::sql;
+use walpost_postgres::snapshot::stored::RowQuery;
+
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
+use crate::operations::rows::coverage;
+use crate::operations::rows::tables::{self, Readable};
+use crate::operations::setting_up::support;
+
+/// An event must have one of the values of each list that is not empty.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Selection {
+    pub(crate) topics: Vec<String>,
+    /// They are never stored, because a key may be erased later.
+    #[serde(skip)]
+    pub(crate) keys: Vec<String>,
+    #[serde(skip)]
+    pub(crate) ids: Vec<String>,
+    pub(crate) types: Vec<String>,
+}
+
+impl Selection {
+    pub(crate) fn has_topic_of(&self, record: &Record) -> bool {
+        self.topics.is_empty() || self.topics.iter().any(|topic| **topic == *record.topic)
+    }
+
+    /// Returns the outboxes with filters for the keys and the types. It leaves out those that lack such a column.
+    pub(crate) async fn narrow(&self, sql: &sql::Session, outboxes: &Outboxes) -> Result<Outboxes, SetupError> {
+        let mut narrowed = Vec::new();
+        let mut obstacles = Vec::new();
+        for outbox in outboxes.iter() {
+            match self.obstacle(sql, outbox).await? {
+                Some(obstacle) => obstacles.push(obstacle),
+                None => narrowed.push(self.with_filters(outbox)),
+            }
+        }
+        for obstacle in obstacles {
+            if narrowed.is_empty() {
+                return Err(CommandError::because(Exit::Usage, obstacle).into());
+            }
+            crate::output::warning(&obstacle);
+        }
+        Ok(narrowed.into())
+    }
+
+    fn with_filters(&self, outbox: &Outbox) -> Outbox {
+        let key = &outbox.router.options().table_field_event_key;
+        let event_type = &outbox.router.extensions().type_column;
+        let mut narrowed = outbox.clone();
+        for (name, values) in
+            [(&outbox.router.options().table_field_event_id, &self.ids), (key, &self.keys), (event_type, &self.types)]
+        {
+            if !values.is_empty() {
+                narrowed.router.add_filter(Filter { name: name.clone(), values: values.clone(), includes: true });
+            }
+        }
+        narrowed
+    }
+
+    async fn obstacle(&self, sql: &sql::Session, outbox: &Outbox) -> Result<Option<Diagnostic>, SetupError> {
+        let extensions = outbox.router.extensions();
+        let obstacle = |option: &str| {
+            Diagnostic::new(codes::SELECTION_INVALID, format!("{option} matches no event of {}", outbox.table))
+        };
+        if extensions.is_keyless && !self.keys.is_empty() {
+            return Ok(Some(obstacle("--key").cause("that outbox has has_key = false")));
+        }
+        let column = outbox.router.source(&extensions.type_column).column();
+        let Some(column) = column.filter(|_| !self.types.is_empty()) else { return Ok(None) };
+        let shape = table_shape(sql, &outbox.table).await?;
+        let is_missing = shape.is_some_and(|shape| shape.description.column(column).is_none());
+        let cause = format!("the table has no column \"{column}\"");
+        Ok(is_missing.then(|| obstacle("--type").cause(cause).hint("name the column in outbox.type_column")))
+    }
+}
+
+/// Returns the publications that limit a table read. Fails if the read could include erased events.
+pub(crate) async fn prepare(sql: &sql::Session, settings: &Settings) -> Result<Vec<Publication>, SetupError> {
+    if let Some(finding) = support::hidden_erasures(sql).await? {
+        return Err(CommandError::refusal(&finding).into());
+    }
+    if settings.is_polling() { Ok(Vec::new()) } else { Ok(coverage::publications(sql, settings).await?) }
+}
+
+/// Returns a query for the columns that the router reads.
+pub(crate) fn query(outbox: &Outbox, readable: &Readable) -> RowQuery {
+    let mut used = outbox.router.required_columns();
+    used.extend(outbox.router.optional_columns());
+    used.push(&outbox.router.extensions().type_column);
+    let mut table = readable.table.clone();
+    table.columns.retain(|column| used.contains(&column.name.as_str()));
+    RowQuery::new(table, tables::id_path(outbox), readable.zone.clone())
+}
+
+/// Returns the end of a message that no row was found.
+pub(crate) fn filter_note(settings: &Settings) -> &'static str {
+    let has_filters = settings.outboxes().iter().any(|outbox| !outbox.router.extensions().filters.is_empty());
+    if has_filters { "; the filters of the configuration apply too" } else { "" }
+}

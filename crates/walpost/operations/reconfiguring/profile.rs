@@ -1,0 +1,187 @@
+//! Decides whether a starting instance belongs to the relay that is running, for pollers and standbys alike.
+//!
+//! A rolling update must be able to change any setting. So only what is clearly another relay is refused.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::router::filter;
+use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
+
+use crate::config::Settings;
+
+/// What an instance records about itself. The field names are part of a stored format.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Profile {
+    relay: String,
+    /// These are hashed, because a URL's path can be a secret. The address is empty for a command that cannot read it.
+    address: String,
+    topics: String,
+    /// The filters of each outbox.
+    filters: BTreeMap<String, Vec<Filter>>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Filter {
+    name: String,
+    includes: bool,
+    values: Vec<String>,
+}
+
+impl Profile {
+    pub(crate) fn of(settings: &Settings) -> Self {
+        let address =
+            settings.destination().map_or_else(|| settings.sink_place(), |destination| destination.full_address());
+        let mut topics = Vec::new();
+        let mut filters = BTreeMap::new();
+        for outbox in settings.all_outboxes().iter() {
+            topics.push(outbox.router.options().route_topic_replacement.as_str());
+            filters.insert(outbox.table.to_string(), filters_of(outbox));
+        }
+        Self {
+            relay: settings.name().to_owned(),
+            address: if settings.knows_sink_address() { digest(&address) } else { String::new() },
+            topics: digest(&topics.join(" ")),
+            filters,
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
+
+    /// Compares this instance with a running one. An error means that they are two relays. One that recorded nothing
+    /// readable conflicts with none.
+    pub(crate) fn compare(&self, running: &str) -> Option<Finding> {
+        let mut running: Self = serde_json::from_str(running).ok()?;
+        if self.address.is_empty() {
+            running.address.clear();
+        }
+        if running == *self {
+            return None;
+        }
+        let name = &running.relay;
+        let cause = if self.relay != running.relay && self.address != running.address {
+            "has another name and another destination"
+        } else if self.passes_nothing_of(&running) {
+            "has filters that pass none of this relay's rows"
+        } else {
+            let message = format!(
+                "a running instance of the relay {name:?} has another name, destination, topic, outbox or filter. Each \
+                 event is published by only one of the two"
+            );
+            return Some(Finding::warning(
+                codes::INSTANCE_DIFFERS,
+                "name",
+                message,
+                "unless this is a rolling update, stop one of them",
+            ));
+        };
+        let message = format!("the running relay {name:?} {cause}, and each event would go to only one of the two");
+        let remedy =
+            "for a second destination, use WAL mode with a slot of its own. To replace that relay, stop it first";
+        Some(Finding::error(codes::ANOTHER_RELAY_RUNNING, "name", message, remedy))
+    }
+
+    /// Rewords the warning of [`compare`](Self::compare) for a command, whose file is not that of a second instance.
+    pub(crate) fn for_command(finding: Finding) -> Finding {
+        if finding.code != codes::INSTANCE_DIFFERS {
+            return finding;
+        }
+        let message = "the running relay has another name, destination, topic, outbox or filter than this file";
+        let hint = "the file takes effect once every instance has been restarted with it";
+        Finding::warning(codes::INSTANCE_DIFFERS, "", message, hint)
+    }
+
+    /// Returns the values of a column that this filter or another relay includes. Returns `None` unless the outbox has
+    /// several relays, and each has an include list for that column.
+    pub(crate) fn included_by_all(others: &[String], table: &TableName, own: &filter::Filter) -> Option<Vec<String>> {
+        let others = others.iter().filter_map(|profile| serde_json::from_str::<Self>(profile).ok());
+        let mut values = Vec::new();
+        for filters in others.filter_map(|mut profile| profile.filters.remove(&table.to_string())) {
+            values.extend(filters.into_iter().find(|filter| filter.includes && filter.name == own.name)?.values);
+        }
+        (own.includes && !values.is_empty()).then(|| [values, own.values.clone()].concat())
+    }
+
+    fn passes_nothing_of(&self, other: &Self) -> bool {
+        let mut shared =
+            self.filters.iter().filter_map(|(table, ours)| Some((ours, other.filters.get(table)?))).peekable();
+        let are_disjoint = |ours: &[Filter], theirs: &[Filter]| {
+            ours.iter().any(|our| theirs.iter().any(|their| our.excludes(their) || their.excludes(our)))
+        };
+        shared.peek().is_some() && shared.all(|(ours, theirs)| are_disjoint(ours, theirs))
+    }
+}
+
+impl Filter {
+    /// Returns whether it passes none of the values that another filter includes.
+    fn excludes(&self, other: &Self) -> bool {
+        let passes = |value: &String| self.values.contains(value) == self.includes;
+        self.name == other.name && other.includes && !other.values.iter().any(passes)
+    }
+}
+
+fn filters_of(outbox: &Outbox) -> Vec<Filter> {
+    let mut filters = Vec::new();
+    for filter in &outbox.router.extensions().filters {
+        filters.push(Filter { name: filter.name.clone(), includes: filter.includes, values: filter.values.clone() });
+    }
+    filters
+}
+
+/// Returns 16 hex digits that stand for a text.
+pub(crate) fn digest(text: &str) -> String {
+    format!("{:016x}", u64::from_be_bytes(Sha256::digest(text).first_chunk().copied().unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use walpost_core::diagnostics::finding::Severity;
+
+    use super::*;
+
+    fn profile(relay: &str, address: &str, filter: Option<(bool, &str)>) -> Profile {
+        let filter = filter.map(|(includes, values)| Filter {
+            name: "route".to_owned(),
+            includes,
+            values: values.split(' ').map(str::to_owned).collect(),
+        });
+        let filters = [("public.outbox".to_owned(), Vec::from_iter(filter))].into();
+        Profile { relay: relay.to_owned(), address: address.to_owned(), topics: String::new(), filters }
+    }
+
+    fn severity(ours: &Profile, running: &Profile) -> Option<Severity> {
+        ours.compare(&running.to_json()).map(|finding| finding.severity)
+    }
+
+    #[test]
+    fn only_another_name_with_another_address_is_refused() {
+        let running = profile("a", "one", None);
+        assert_eq!(severity(&profile("a", "one", None), &running), None);
+        assert_eq!(severity(&profile("b", "one", None), &running), Some(Severity::Warning));
+        assert_eq!(severity(&profile("a", "two", None), &running), Some(Severity::Warning));
+        assert_eq!(severity(&profile("b", "two", None), &running), Some(Severity::Error));
+        assert!(running.compare("null").is_none());
+    }
+
+    #[test]
+    fn filters_are_refused_only_if_they_share_no_row() {
+        let running = profile("a", "one", Some((true, "x y")));
+        for (filter, expected) in [
+            (Some((true, "z")), Severity::Error),
+            (Some((false, "x y z")), Severity::Error),
+            (Some((true, "y z")), Severity::Warning),
+            (Some((false, "x")), Severity::Warning),
+            (None, Severity::Warning),
+        ] {
+            let ours = profile("a", "one", filter);
+            assert_eq!(severity(&ours, &running), Some(expected), "{filter:?}");
+            assert_eq!(severity(&running, &ours), Some(expected), "{filter:?}");
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Reads the topics of any sink, and finds out what the absence of a record proves in each.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+use walpost_core::record::{Header, Record};
+use walpost_sink::{ErrorKind, Reader, Removals, SendError, Stored};
+
+use crate::compare::{self, Fingerprint};
+use crate::config::settings::Settings;
+use crate::exit::{CommandError, Exit};
+use crate::hint::command;
+use crate::operations::checking::sink_check;
+
+/// The records that a reader may be ahead of the comparison.
+const READ_AHEAD: usize = 64;
+
+#[allow(clippy::large_enum_variant, reason = "a comparison has one")]
+pub(super) enum Topics {
+    #[cfg(feature = "kafka")]
+    Kafka(walpost_kafka::TopicReader, crate::config::settings::KafkaSettings),
+    Other(Arc<dyn Reader>),
+}
+
+/// A record in a topic.
+pub(super) struct Found<'a> {
+    pub(super) fingerprint: Fingerprint,
+    pub(super) headers: &'a [compare::Header<'a>],
+    pub(super) offset: i64,
+    pub(super) timestamp_ms: i64,
+}
+
+/// The rows that the broker may have had and removed.
+#[derive(Debug, Default)]
+pub(super) struct Unverifiable {
+    /// By topic, the time of the latest such row, in Unix milliseconds.
+    pub(super) until: BTreeMap<u32, i64>,
+    /// The reason for each topic.
+    pub(super) notes: Vec<String>,
+}
+
+impl Topics {
+    pub(super) async fn open(settings: &Settings) -> Result<Self, CommandError> {
+        #[cfg(feature = "kafka")]
+        if let Some(kafka) = settings.kafka() {
+            return Ok(Self::Kafka(compare::topic_reader(settings)?, kafka.clone()));
+        }
+        if let Some(destination) = settings.destination().filter(|destination| destination.kind.has_reader)
+            && let Some(reader) = sink_check::connect(destination).await.map_err(read_error)?.reader()
+        {
+            return Ok(Self::Other(reader));
+        }
+        let message = format!(
+            "[config_conflict] cannot reconcile: walpost cannot read events back from the {} sink; to send events \
+             again without comparing, use {}",
+            settings.sink_type(),
+            command("replay")
+        );
+        Err(CommandError::with_message(Exit::Configuration, message))
+    }
+
+    /// A mistyped topic must not look like one without a difference.
+    pub(super) async fn require_existing(&self, named: &[String]) -> Result<(), CommandError> {
+        for topic in named {
+            let exists = match self {
+                #[cfg(feature = "kafka")]
+                Self::Kafka(reader, _) => walpost_kafka::reader::events::topic_exists(reader, topic)
+                    .map_err(|error| compare::read_error(&error))?,
+                Self::Other(reader) => Arc::clone(reader).removals(topic.clone()).await.map_err(read_error)?.is_some(),
+            };
+            if !exists {
+                let message = format!("[topic_missing] the topic \"{topic}\" does not exist; correct --topic");
+                return Err(CommandError::usage(message));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn read(
+        &mut self,
+        topic: &str,
+        since_ms: i64,
+        mut visit: impl FnMut(Found<'_>),
+    ) -> Result<(), CommandError> {
+        match self {
+            #[cfg(feature = "kafka")]
+            Self::Kafka(reader, _) => {
+                let read = reader.read(topic, since_ms, |record| {
+                    let fingerprint = Fingerprint::found_by(topic, record, compare::ID_HEADER);
+                    let headers = &record.headers;
+                    visit(Found { fingerprint, headers, offset: record.offset, timestamp_ms: record.timestamp_ms });
+                });
+                read.map(drop).map_err(|error| compare::read_error(&error))
+            }
+            Self::Other(reader) => {
+                let (sender, mut records) = mpsc::channel::<Stored>(READ_AHEAD);
+                let visit_all = async {
+                    while let Some(mut record) = records.recv().await {
+                        for (name, _) in &mut record.headers {
+                            *name = neutral_name(name);
+                        }
+                        let headers = record.headers.iter().map(|(name, value)| (name.as_str(), Some(&value[..])));
+                        let headers = &compare::unordered(headers);
+                        let fingerprint = Fingerprint::stored(topic, &record, headers);
+                        visit(Found { fingerprint, headers, offset: record.offset, timestamp_ms: record.timestamp_ms });
+                    }
+                };
+                let (read, ()) = tokio::join!(Arc::clone(reader).read(topic.to_owned(), since_ms, sender), visit_all);
+                read.map_err(read_error)
+            }
+        }
+    }
+
+    pub(super) async fn unverifiable(
+        &self,
+        topics: &BTreeMap<u32, String>,
+        margin: Duration,
+    ) -> Result<Unverifiable, CommandError> {
+        let mut unverifiable = Unverifiable::default();
+        let margin_ms = i64::try_from(margin.as_millis()).unwrap_or(i64::MAX);
+        for (number, topic) in topics {
+            let (until, cause) = match self.removals(topic).await? {
+                Removals::None => continue,
+                Removals::Before(time) => {
+                    (time.saturating_add(margin_ms), "the broker has deleted records of that time")
+                }
+                Removals::Any(cause) => (i64::MAX, cause),
+            };
+            unverifiable.until.insert(*number, until);
+            unverifiable.notes.push(format!(
+                "[reconcile_unverifiable] an event that is not in {topic} may still have been published: {cause}; \
+                 --publish-missing leaves such events out, because an old event could replace a newer one; to publish \
+                 them, add --include-unverifiable"
+            ));
+        }
+        Ok(unverifiable)
+    }
+
+    async fn removals(&self, topic: &str) -> Result<Removals, CommandError> {
+        match self {
+            #[cfg(feature = "kafka")]
+            Self::Kafka(reader, settings) => {
+                use walpost_kafka::reader::events::{Removals as InKafka, removals};
+                Ok(match removals(reader, settings, topic).await.map_err(|error| compare::read_error(&error))? {
+                    InKafka::None => Removals::None,
+                    InKafka::Before(time_ms) => Removals::Before(time_ms),
+                    InKafka::Compacted => Removals::Any("that topic is compacted"),
+                    InKafka::Unknown => {
+                        Removals::Any("without the DescribeConfigs ACL, compaction cannot be ruled out")
+                    }
+                })
+            }
+            Self::Other(reader) => {
+                Ok(Arc::clone(reader).removals(topic.to_owned()).await.map_err(read_error)?.unwrap_or(Removals::None))
+            }
+        }
+    }
+}
+
+/// Returns a record as [`Topics::read`] would find it.
+pub(super) fn as_stored(settings: &Settings, record: Record) -> Record {
+    if settings.destination().is_none() {
+        return record;
+    }
+    let names: Vec<String> = record.headers.iter().map(|header| neutral_name(&header.name)).collect();
+    let values = record.headers.iter().map(|header| header.value.as_deref());
+    let headers = compare::unordered(names.iter().map(String::as_str).zip(values)).into_iter();
+    let headers = headers.map(|(name, value)| Header { name: name.into(), value: value.map(Bytes::copy_from_slice) });
+    Record { headers: headers.collect(), ..record }
+}
+
+/// The bindings of CloudEvents have different prefixes.
+fn neutral_name(header: &str) -> String {
+    header.strip_prefix("ce-").map_or_else(|| header.to_owned(), |attribute| format!("ce_{attribute}"))
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "it is an argument of map_err")]
+fn read_error(error: SendError) -> CommandError {
+    let is_refused = matches!(error.kind, ErrorKind::Denied | ErrorKind::RouteClosed);
+    let exit = if is_refused { Exit::SinkRefused } else { Exit::Unreachable };
+    CommandError::with_message(exit, error.message.to_string())
+}

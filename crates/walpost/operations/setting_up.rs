@@ -1,0 +1,7 @@
+//! Creates what a relay needs, and finds its tables.
+
+pub(crate) mod patterns;
+pub(crate) mod polled;
+pub(crate) mod setup;
+pub(crate) mod support;
+pub(crate) mod wanted;

@@ -1,0 +1,224 @@
+//! Inspects and opens the outbox table of poll mode.
+
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::dlq::OnBadRow;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+
+use walpost_core::router::outbox::Outbox;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::{inspect, repair};
+
+use walpost_postgres::client::identifier::quote_identifier;
+use walpost_postgres::client::sql;
+use walpost_postgres::objects::Object;
+use walpost_postgres::poll::join::{Conflict, Running, SharedSettings, profiles, records_settings};
+use walpost_postgres::poll::{Options, PolledTable};
+use walpost_postgres::set_up::{self, Action, Batch, Caller, Facts, Plan, Source, Step};
+
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+use crate::hint::command;
+use crate::operations::checking::schema_check;
+use crate::operations::checking::schema_check::local_time;
+use crate::operations::error::SetupError;
+use crate::operations::reconfiguring::profile::Profile;
+use crate::operations::rows::tables;
+use crate::operations::setting_up::wanted::{self, Extras};
+
+pub(crate) const STOP_ALL: &str = "to change this setting, stop all instances first";
+
+/// The settings of a relay in poll mode.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Polled<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) outbox: &'a Outbox,
+    pub(crate) options: &'a Options,
+}
+
+/// The polled table as it is, and what it lacks.
+#[derive(Debug)]
+pub(crate) struct Inspected {
+    /// The table, if it exists.
+    pub(crate) table: Option<inspect::Table>,
+    pub(crate) plan: Plan,
+}
+
+impl<'a> Polled<'a> {
+    /// Returns `None` in WAL mode.
+    pub(crate) fn of(settings: &'a Settings) -> Option<Self> {
+        let outbox = settings.outboxes().first().filter(|_| settings.is_polling())?;
+        Some(Self { settings, outbox, options: settings.poll() })
+    }
+
+    /// Plans the setup, and adds the router's errors that the plan would not fix.
+    pub(crate) async fn inspect(
+        self,
+        sql: &sql::Session,
+        caller: Caller,
+        extras: &Extras,
+    ) -> Result<Inspected, PostgresError> {
+        let mut wanted = wanted::of(self.settings, caller, extras);
+        let facts = Facts::read(sql, &wanted).await?;
+        let Some(table) = facts.table(&self.outbox.table) else {
+            return Ok(Inspected { table: None, plan: set_up::plan(&wanted, &facts) });
+        };
+        let lacks_id = table.kind_of(&self.options.columns.id).is_none();
+        if lacks_id && let Source::Poll(source) = &mut wanted.source {
+            let time = tables::time_column(self.settings, self.outbox, table, None).unwrap_or_default();
+            source.options.order_column = time.map(str::to_owned);
+        }
+        let mut plan = set_up::plan(&wanted, &facts);
+        if sql.is_observer() {
+            plan.missing_relay_privileges = Vec::from_iter(self.hidden_rows(sql).await?);
+        }
+        // Refuse before the existing rows are numbered in the wrong order.
+        if lacks_id {
+            plan.findings.extend(self.time_column_error(table));
+        }
+        // The router can be bound only once the plan has added its columns.
+        if self.outbox.router.required_columns().iter().all(|name| table.description.column(name).is_some()) {
+            plan.findings.extend(schema_check::mismatches(self.outbox, table, &[]));
+        }
+        Ok(Inspected { table: Some(table.clone()), plan })
+    }
+
+    /// Returns the error for an observer to whom the table may look empty.
+    async fn hidden_rows(self, sql: &sql::Session) -> Result<Option<Finding>, PostgresError> {
+        let table = &self.outbox.table;
+        if repair::outbox(sql, table).await?.is_none_or(|found| !found.hides_rows) {
+            return Ok(None);
+        }
+        let role = quote_identifier(self.settings.connection().user());
+        let message =
+            "row-level security may hide rows from this role, so walpost cannot tell whether events are stuck";
+        let hint = Hint::new("use the relay's role, or run: ").sql(format!("ALTER ROLE {role} BYPASSRLS"));
+        Ok(Some(Finding::error(codes::STATUS_LIMITED, format!("outbox {table}"), message, hint)))
+    }
+
+    pub(crate) fn time_column_error(self, shape: &inspect::Table) -> Option<Finding> {
+        let message = tables::time_column(self.settings, self.outbox, shape, None).err()?;
+        Some(Finding::parse(codes::TIME_COLUMN_INVALID, "outbox.time_column", &message))
+    }
+
+    /// Returns the table, unless a relay cannot poll it.
+    pub(crate) fn table_of(self, inspected: &Inspected) -> Option<PolledTable> {
+        refuse_errors(&self.findings(inspected, false)).ok()?;
+        let shape = inspected.table.as_ref()?;
+        let time = tables::time_column(self.settings, self.outbox, shape, None).unwrap_or_default();
+        Some(PolledTable::new(self.outbox.clone(), self.options.clone(), shape.clone(), time))
+    }
+
+    pub(crate) fn shared_settings(self, table: &PolledTable) -> SharedSettings {
+        SharedSettings::new(table, self.settings.sink_type(), Profile::of(self.settings).to_json())
+    }
+
+    /// Compares this instance with each running one.
+    pub(crate) async fn differences(
+        self,
+        sql: &sql::Session,
+        table: &PolledTable,
+    ) -> Result<Vec<(Running, Finding)>, PostgresError> {
+        let mut differences = Vec::new();
+        if records_settings(sql).await? {
+            let profile = Profile::of(self.settings);
+            for running in profiles(sql, table).await? {
+                differences.extend(profile.compare(&running.profile).map(|finding| (running, finding)));
+            }
+        }
+        Ok(differences)
+    }
+
+    /// Opens the table, or fails with the reasons why a relay cannot poll it. `by` overrides its time column.
+    pub(crate) async fn open(self, sql: &sql::Session, by: Option<&str>) -> Result<PolledTable, SetupError> {
+        let inspected = self.inspect(sql, Caller::Check, &Extras::default()).await?;
+        refuse_errors(&self.findings(&inspected, false))?;
+        refuse_errors(local_time::unknown_zone(sql, self.settings, self.outbox).await?.as_slice())?;
+        let shape =
+            inspected.table.ok_or(PostgresError::Unexpected { what: "the outbox table", value: "none".to_owned() })?;
+        let time = tables::time_column(self.settings, self.outbox, &shape, by).map(|time| time.map(str::to_owned));
+        let time = time.map_err(CommandError::usage)?;
+        Ok(PolledTable::new(self.outbox.clone(), self.options.clone(), shape, time.as_deref()))
+    }
+
+    /// Creates walpost's own tables, for `source.create`. Only `walpost init` changes the outbox table.
+    pub(crate) async fn create(self, sql: &sql::Session) -> Result<(), PostgresError> {
+        let mut steps = self.inspect(sql, Caller::Relay, &Extras::default()).await?.plan.steps;
+        // The grants let the schema's owner read the new tables.
+        steps.retain(|step| is_created_by_relay(step) || step.action == Action::Grant);
+        for step in &steps {
+            tracing::info!(code = "creating", sql = step.sql, reason = step.reason(), "creating");
+        }
+        for batch in Batch::of(steps) {
+            batch.apply(sql).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the plan's findings, and an error if it has steps that a relay cannot run without.
+    pub(crate) fn findings(self, inspected: &Inspected, may_create: bool) -> Vec<Finding> {
+        let plan = &inspected.plan;
+        let all = plan.findings.iter().chain(&plan.missing_relay_privileges);
+        let mut findings: Vec<Finding> = all.filter(|finding| finding.severity != Severity::Note).cloned().collect();
+        let needs_init = plan.steps.iter().any(|step| step.is_required && !(may_create && is_created_by_relay(step)));
+        let needs_operator = findings.iter().any(|finding| finding.code == codes::POLL_STATE_LOST);
+        if inspected.table.is_some() && needs_init && !needs_operator {
+            let message = "columns, indexes or lease tables for poll mode are missing";
+            let remedy = Hint::run("init").text(" (with --dry-run, it prints the SQL)");
+            findings.push(Finding::error(
+                codes::POLL_NOT_SET_UP,
+                format!("outbox {}", self.outbox.table),
+                message,
+                remedy,
+            ));
+        }
+        findings
+    }
+}
+
+fn is_created_by_relay(step: &Step) -> bool {
+    step.action == Action::Create && matches!(step.object, Object::Schema | Object::Table(_))
+}
+
+pub(crate) fn describe(Conflict { instance, difference, .. }: &Conflict) -> String {
+    format!("[poll_settings_differ] the running instance {instance} polls the same rows with {difference}")
+}
+
+/// Returns the error of an instance that must not join the running ones.
+pub(crate) fn refuse_to_join(conflict: &Conflict) -> CommandError {
+    CommandError::with_message(Exit::SourceRefused, format!("{}; {STOP_ALL}", describe(conflict)))
+}
+
+/// Fails if any finding is an error.
+pub(crate) fn refuse_errors(findings: &[Finding]) -> Result<(), CommandError> {
+    let errors = findings.iter().filter(|finding| finding.severity == Severity::Error);
+    let errors: Vec<Finding> = errors.cloned().collect();
+    if errors.is_empty() { Ok(()) } else { Err(CommandError::of_findings(Exit::SourceRefused, errors)) }
+}
+
+/// Fails in poll mode if the table is not set up.
+pub(crate) async fn require_setup(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
+    if let Some(polled) = Polled::of(settings) {
+        polled.open(sql, None).await?;
+    }
+    Ok(())
+}
+
+/// Fails in poll mode, for a command or option that needs the WAL.
+pub(crate) fn require_wal(settings: &Settings, what: &str) -> Result<(), CommandError> {
+    if !settings.is_polling() {
+        return Ok(());
+    }
+    let message = format!(
+        "[needs_wal_mode] {what} works only in WAL mode, but source.mode is \"poll\"; to see the state of the table, \
+         run: {}",
+        command("status")
+    );
+    Err(CommandError::usage(message))
+}
+
+/// Returns whether the later rows of a key wait behind a failed row.
+pub(crate) fn keeps_order(options: &Options) -> bool {
+    options.settings.is_ordered && options.settings.on_bad_row != OnBadRow::DeadLetter
+}

@@ -1,0 +1,64 @@
+//! Reports the missing tables and functions that protect a relay's events.
+
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect;
+use walpost_postgres::client::identifier::quote_identifier;
+use walpost_postgres::client::sql;
+use walpost_postgres::objects::Functions;
+use walpost_postgres::own_records::erased;
+use walpost_postgres::set_up::{self, Facts};
+
+use crate::config::Settings;
+use crate::operations::setting_up::wanted;
+
+/// Warns about each table that is missing, or that the role cannot read and write.
+pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
+    let wanted = wanted::in_own_schema(settings);
+    let facts = Facts::read(sql, &wanted).await?;
+    let unusable = set_up::plan(&wanted, &facts).unusable_tables;
+    let mut findings = Vec::new();
+    if wanted.reads_json && !settings.is_polling() && !facts.has_functions(Functions::Json) {
+        let message = "the function is missing, so fills, backfills and prunes may fail";
+        findings.push(Finding::warning(codes::JSON_FUNCTION_MISSING, "walpost.json_text", message, remedy(sql).await?));
+    }
+    if unusable.is_empty() {
+        return Ok(findings);
+    }
+    let subject = unusable.iter().map(|table| format!("walpost.{}", table.name())).collect::<Vec<_>>().join(", ");
+    let effect = match unusable.as_slice() {
+        [only] => format!("walpost cannot {}", only.purpose()),
+        _ => "walpost cannot keep the records that protect events in a prune, a failover or a change".to_owned(),
+    };
+    let message = format!("missing or not writable, so {effect}");
+    findings.push(Finding::warning(codes::SUPPORT_TABLE_MISSING, subject, message, remedy(sql).await?));
+    Ok(findings)
+}
+
+/// Returns an error if events may have been erased or dropped, and the role cannot see which.
+pub(crate) async fn hidden_erasures(sql: &sql::Session) -> Result<Option<Finding>, PostgresError> {
+    for table in ["erased", "dropped"] {
+        if erased::may_read(sql, table).await? == Some(false) {
+            let role = quote_identifier(&inspect::role(sql).await?.name);
+            let message = format!("the role cannot read the table, so it could publish {table} events");
+            let remedy = Hint::new("as the owner, run: ")
+                .sql(format!("GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT ON walpost.{table} TO {role}"));
+            return Ok(Some(Finding::error(codes::SUPPORT_TABLE_MISSING, format!("walpost.{table}"), message, remedy)));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the next step for a table that the role cannot use.
+pub(crate) async fn remedy(sql: &sql::Session) -> Result<Hint, PostgresError> {
+    let role = role_argument(&inspect::role(sql).await?.name);
+    Ok(Hint::run(format!("init --grant-to {role}")).text(", with the owner's URL in WALPOST_SOURCE__URL"))
+}
+
+/// Returns a role's name as the value of `--grant-to` in a shell.
+pub(crate) fn role_argument(name: &str) -> String {
+    let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
+    if is_plain { name.to_owned() } else { quote_identifier(name) }
+}

@@ -1,0 +1,155 @@
+//! Says which database objects a relay's settings need. `walpost_postgres` plans and creates them.
+
+use walpost_core::router::Input;
+use walpost_core::router::outbox::Outbox;
+use walpost_postgres::objects::RelayTable;
+use walpost_postgres::set_up::{
+    Caller, Need, PollSource, Records, Source, WalSource, Wanted, WantedEnqueue, polled_table_sql,
+};
+use walpost_postgres::{json_fields, poll};
+
+use crate::config::Settings;
+use crate::config::settings::Store;
+use crate::exit::CommandError;
+
+/// What an operator may ask `init` and `config sql` for.
+#[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+pub(crate) struct Extras {
+    pub(crate) with_outbox: bool,
+    pub(crate) is_partitioned: bool,
+    pub(crate) with_coverage: bool,
+    pub(crate) with_enqueue: bool,
+    pub(crate) grant_to: Option<String>,
+}
+
+impl Extras {
+    /// Fails if these settings have nothing that the options could apply to.
+    pub(crate) fn validate(&self, settings: &Settings) -> Result<(), CommandError> {
+        if self.with_enqueue && settings.outboxes().is_empty() {
+            let message = "[enqueue_unsupported] walpost.enqueue needs an [[outbox]] with the key `table`";
+            return Err(CommandError::usage(message));
+        }
+        Ok(())
+    }
+}
+
+/// Returns all objects that the relay needs.
+pub(crate) fn of(settings: &Settings, caller: Caller, extras: &Extras) -> Wanted {
+    let source = match settings.outboxes().first().filter(|_| settings.is_polling()) {
+        Some(outbox) => Source::Poll(Box::new(PollSource { outbox: outbox.clone(), options: settings.poll().clone() })),
+        None => Source::Wal(wal_source(settings, caller, extras)),
+    };
+    Wanted {
+        caller,
+        source,
+        tables: relay_tables(settings, extras),
+        with_outbox: extras.with_outbox,
+        reads_json: reads_json(settings),
+        enqueue: enqueue_functions(settings, extras),
+        grant_to: extras.grant_to.clone(),
+    }
+}
+
+/// Returns the objects that a check expects.
+pub(crate) fn by_check(settings: &Settings) -> Wanted {
+    of(settings, Caller::Check, &Extras::default())
+}
+
+/// Like [`by_check`], for the schema `walpost` alone.
+pub(crate) fn in_own_schema(settings: &Settings) -> Wanted {
+    Wanted { tables: relay_tables(settings, &Extras::default()), reads_json: reads_json(settings), ..Wanted::default() }
+}
+
+fn wal_source(settings: &Settings, caller: Caller, extras: &Extras) -> WalSource {
+    let outboxes = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
+    let mut source = WalSource::new(settings.slot().clone(), settings.source().publications().to_vec(), outboxes);
+    source.is_failover_slot = settings.source().is_for_standbys();
+    source.needs_all_tables = settings.reads(Input::Pattern);
+    source.is_partitioned = extras.is_partitioned;
+    for outbox in settings.outboxes().iter().filter(|outbox| settings.has_walpost_layout(&outbox.table)) {
+        source.definitions.push((outbox.table.clone(), polled_table_sql(outbox, &poll::Options::default())));
+    }
+    if caller != Caller::Check {
+        let outboxes = settings.all_outboxes().to_vec();
+        source.records = Some(Records { relay: settings.name().to_owned(), outboxes });
+    }
+    source
+}
+
+fn relay_tables(settings: &Settings, extras: &Extras) -> Vec<(RelayTable, Need)> {
+    let mut tables = match settings.is_polling() {
+        true => vec![(RelayTable::Leases, Need::Required)],
+        false => wal_tables(settings, extras),
+    };
+    tables.extend(support_tables(settings).into_iter().map(|table| (table, Need::Optional)));
+    tables
+}
+
+/// An existing relay gets no table that was not asked for.
+fn wal_tables(settings: &Settings, extras: &Extras) -> Vec<(RelayTable, Need)> {
+    let mut tables = Vec::new();
+    if *settings.checkpoint().store() == Store::Postgres {
+        tables.push((RelayTable::Checkpoint, Need::Required));
+    }
+    if settings.dead_letter().is_used_table() {
+        tables.push((RelayTable::DeadLetter, Need::Required));
+    }
+    let is_pruned = extras.with_coverage || extras.is_partitioned || settings.retention().older_than.is_some();
+    let coverage = if is_pruned {
+        Need::Required
+    } else if !tables.is_empty() && settings.checkpoint().is_beside_the_slot() {
+        Need::ForNewSlot
+    } else {
+        Need::IfPresent
+    };
+    let backfill = if settings.backfills().is_empty() { Need::IfPresent } else { Need::Required };
+    tables.extend([(RelayTable::Backfill, backfill), (RelayTable::Coverage, coverage)]);
+    tables
+}
+
+/// Returns the tables that protect the relay's events.
+fn support_tables(settings: &Settings) -> Vec<RelayTable> {
+    let mut tables = vec![RelayTable::Destination, RelayTable::Publisher, RelayTable::History];
+    if settings.is_polling() || settings.dead_letter().is_used() {
+        tables.push(RelayTable::Dropped);
+    }
+    if settings.is_polling() {
+        return tables;
+    }
+    if settings.checkpoint().is_beside_the_slot() {
+        tables.extend([RelayTable::Horizon, RelayTable::Origin, RelayTable::Statistics, RelayTable::CoverageRange]);
+    }
+    if settings.dead_letter().is_used() {
+        tables.push(RelayTable::Erased);
+    }
+    tables
+}
+
+fn reads_json(settings: &Settings) -> bool {
+    settings.all_outboxes().iter().any(|outbox| json_fields::needs_functions(&outbox.router))
+}
+
+/// In poll mode, a new table gets its function without being asked.
+fn enqueue_functions(settings: &Settings, extras: &Extras) -> Vec<WantedEnqueue> {
+    let mut functions = Vec::new();
+    if !(extras.with_enqueue || (extras.with_outbox && settings.is_polling())) {
+        return functions;
+    }
+    for outbox in with_enqueue(settings) {
+        functions.push(WantedEnqueue {
+            outbox: outbox.clone(),
+            has_walpost_layout: settings.has_walpost_layout(&outbox.table),
+            schedule: settings.poll().columns.next_attempt_at.clone(),
+            is_required: extras.with_enqueue,
+        });
+    }
+    functions
+}
+
+/// Returns the outboxes that can have a function: the first one, and the others that name theirs.
+pub(crate) fn with_enqueue(settings: &Settings) -> Vec<&Outbox> {
+    let Some((first, others)) = settings.outboxes().split_first() else { return Vec::new() };
+    let named = others.iter().filter(|outbox| outbox.router.extensions().enqueue_function.is_some());
+    [first].into_iter().chain(named).collect()
+}
