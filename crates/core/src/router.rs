@@ -105,7 +105,8 @@ impl Router {
         errors.extend(envelope_errors(&options, &connector));
         match Routes::new(&options, None) {
             Ok(routes) if errors.is_empty() => {
-                let (extensions, routes) = (Extensions::default(), Arc::new(routes));
+                let extensions = Extensions::default();
+                let routes = Arc::new(routes);
                 Ok(Self { options, connector, extensions, routes, transform: None })
             }
             Ok(_) => Err(errors),
@@ -172,8 +173,12 @@ impl Router {
         columns.extend(self.extensions.headers_column.as_deref());
         columns.extend(self.extensions.trace_column.as_deref());
         columns.push(&options.table_field_event_key);
-        columns.extend(self.routes.only_topic().is_none().then_some(options.route_by_field.as_str()));
-        columns.extend(self.extensions.has_type_header.then_some(self.extensions.type_column.as_str()));
+        if self.routes.only_topic().is_none() {
+            columns.push(&options.route_by_field);
+        }
+        if self.extensions.has_type_header {
+            columns.push(&self.extensions.type_column);
+        }
         columns.extend(self.transform_columns(true));
         columns.extend(self.extensions.filters.iter().map(|filter| filter.name.as_str()));
         let mut columns: Vec<&str> = columns.into_iter().filter_map(|name| self.source(name).column()).collect();
@@ -194,7 +199,10 @@ impl Router {
     /// Returns the topic if the options send every row to the same one.
     #[must_use]
     pub fn only_topic(&self) -> Option<&str> {
-        self.routes.only_topic().filter(|_| !uses_schema(&self.options)).map(|topic| &**topic)
+        if uses_schema(&self.options) {
+            return None;
+        }
+        self.routes.only_topic().map(|topic| &**topic)
     }
 
     /// Unstable. Returns whether rows of one key with different routes never need to keep their order.
@@ -226,8 +234,11 @@ impl Router {
     #[doc(hidden)]
     #[must_use]
     pub fn topic_prefix(&self) -> &str {
+        if !self.routes.has_distinct_topics() {
+            return "";
+        }
         let replacement = &self.options.route_topic_replacement;
-        replacement.split(['$', '\\']).next().filter(|_| self.routes.has_distinct_topics()).unwrap_or_default()
+        replacement.split(['$', '\\']).next().unwrap_or_default()
     }
 
     /// Returns whether the value converter turns a JSON payload into a JSON string, or wraps it with its schema.
@@ -264,7 +275,8 @@ impl Router {
         let mut stored = relation.clone();
         if self.extensions.requires_reference {
             // A document that contains the ID may contain personal data too.
-            reference::ensure_key(&mut stored, id.filter(|_| matches!(self.source(id_name), Source::Column(_))));
+            let is_own_column = matches!(self.source(id_name), Source::Column(_));
+            reference::ensure_key(&mut stored, if is_own_column { id } else { None });
         }
         let mut encoded = BytesMut::new();
         Message::Relation(stored).encode(&mut encoded);
@@ -322,7 +334,8 @@ impl Router {
     /// Returns the caller's error type, because converting the result would copy the record.
     fn record<E: From<RowError>>(binding: &mut Binding, event: &Event<'_>) -> Result<Routed, E> {
         if event.cells.len() != binding.width {
-            let (cells, width, table) = (event.cells.len(), binding.width, &binding.table);
+            let cells = event.cells.len();
+            let Binding { width, table, .. } = binding;
             return Err(RowError::new(format!(
                 "[row_width_mismatch] the row has {cells} values, but {table} has {width} columns"
             ))

@@ -306,9 +306,10 @@ impl Transactional {
     fn dlq_failure(&self) -> Option<Failure> {
         let dlq = self.dlq.as_ref()?;
         let failure = dlq.failure()?.clone();
-        let abortion = self.producer.client().context().abort_reason();
-        let abortion = abortion.filter(|_| failure.class == Class::Withdrawn);
-        Some(abortion.map_or_else(|| failure.clone(), |why| dlq.withdrawn(&why)))
+        match self.producer.client().context().abort_reason() {
+            Some(why) if failure.class == Class::Withdrawn => Some(dlq.withdrawn(&why)),
+            _ => Some(failure),
+        }
     }
 
     fn clear_dlq(&mut self) {
@@ -378,9 +379,11 @@ impl Transactional {
     /// transaction.
     fn checkpoint_failure(&self, failure: Failure) -> Failure {
         let context = self.producer.client().context();
-        match context.abort_reason().filter(|_| failure.class == Class::Withdrawn) {
-            Some(why) => call::withdrawn_checkpoint(&self.servers, &self.topic, &why),
-            None => call::checkpoint_failure(failure, &self.topic, context.has_delivered()),
+        match context.abort_reason() {
+            Some(why) if failure.class == Class::Withdrawn => {
+                call::withdrawn_checkpoint(&self.servers, &self.topic, &why)
+            }
+            _ => call::checkpoint_failure(failure, &self.topic, context.has_delivered()),
         }
     }
 
@@ -407,9 +410,11 @@ impl Transactional {
             self.is_fenced |= failed.is_fence();
             let was_allowed = self.producer.client().context().has_delivered();
             let failure = failed.into_failure(call, &self.id, &self.servers, self.timeout, was_allowed);
-            match self.producer.away().filter(|_| failure.class == Class::Sink) {
-                Some(outage) => Failure::new(Class::Sink, format!("{outage}; {failure}")),
-                None => failure,
+            match self.producer.away() {
+                Some(outage) if failure.class == Class::Sink => {
+                    Failure::new(Class::Sink, format!("{outage}; {failure}"))
+                }
+                _ => failure,
             }
         })
     }

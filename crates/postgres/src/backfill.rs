@@ -107,9 +107,6 @@ pub async fn claim(
 
 impl Claim {
     /// Stores a cursor. Returns `false` if another process has claimed the backfill, or its row was deleted.
-    ///
-    /// # Errors
-    /// The table cannot be written.
     pub async fn save(&self, session: &Session, cursor: &Cursor, is_finished: bool) -> Result<bool, Error> {
         let Self { relay, table: TableName { schema, table }, epoch, .. } = self;
         let rows = cursor.rows.cast_signed();

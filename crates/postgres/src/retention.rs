@@ -43,9 +43,6 @@ pub(crate) use crate::json_fields::event_id;
 pub use crate::xid::oldest_running_xid;
 
 /// Returns whether the role may delete the rows of the table with this OID.
-///
-/// # Errors
-/// The session has ended.
 pub async fn may_delete(session: &Session, table: u32) -> Result<bool, Error> {
     session.query_value("SELECT has_table_privilege($1::oid, 'DELETE')", &[&table]).await
 }

@@ -43,9 +43,6 @@ pub fn is_zero_time(text: &str) -> bool {
 }
 
 /// Returns whether any of these numbers identifies a large object.
-///
-/// # Errors
-/// The session has ended.
 pub async fn has_large_object(session: &Session, numbers: &[u32]) -> Result<bool, Error> {
     let query = "SELECT FROM pg_largeobject_metadata WHERE oid = ANY ($1) LIMIT 1";
     Ok(!numbers.is_empty() && !session.query(query, &[&numbers]).await?.is_empty())
@@ -88,9 +85,6 @@ pub enum Unsampled {
 /// Returns some columns of the newest rows that match `filter`, the newest first.
 ///
 /// An index on an integer primary key or on `order_by` finds them. A large table without one gives its last pages.
-///
-/// # Errors
-/// The session has ended.
 pub async fn newest_rows(
     session: &Session,
     name: &TableName,

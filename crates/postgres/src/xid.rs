@@ -36,9 +36,6 @@ pub(crate) fn is_row_since(xid: i64) -> String {
 }
 
 /// Returns the oldest running transaction ID, and a WAL position before which all older transactions have ended.
-///
-/// # Errors
-/// The session has ended.
 pub async fn oldest_running_xid(session: &Session) -> Result<(u32, Lsn), Error> {
     let query = "SELECT pg_snapshot_xmin(pg_current_snapshot())::text::int8, pg_current_wal_insert_lsn() AS position";
     let row = session.query_one(query, &[]).await?;

@@ -152,7 +152,7 @@ impl KeyOrdered {
             self.disconnect();
         }
         let is_idle = self.sends.is_empty() && self.connecting.is_empty() && now.since(self.answered_at) >= PROBE_AFTER;
-        if let Some(connection) = self.connection.clone().filter(|_| is_idle) {
+        if is_idle && let Some(connection) = self.connection.clone() {
             self.connecting.spawn(async move { Arc::clone(&connection).probe().await.map(|()| connection) });
         }
     }
@@ -197,7 +197,9 @@ impl KeyOrdered {
         }
         self.answered_at = now;
         self.queues.finish(answer.ticket, answer.outcome, now);
-        if let Some(denial) = self.denial.take_if(|_| self.sends.is_empty()) {
+        if self.sends.is_empty()
+            && let Some(denial) = self.denial.take()
+        {
             self.give_up(&denial);
         }
     }

@@ -140,7 +140,9 @@ impl Queues {
             self.new.pop_first()?
         };
         self.limit.started(self.open.len(), now);
-        self.open_retries += usize::from(is_retry);
+        if is_retry {
+            self.open_retries += 1;
+        }
         let later = if is_retry { Vec::new() } else { self.take_successors(&record, max_run(&record.topic)) };
         let records = later.iter().map(|(_, record)| Arc::clone(record)).collect();
         self.open.insert(ticket, Attempt { record: Arc::clone(&record), later, started_at: now, is_retry });
@@ -173,7 +175,9 @@ impl Queues {
     /// Reports the outcome of an open run, which on success is the number of its later records that were delivered.
     pub(crate) fn finish(&mut self, ticket: Ticket, outcome: Result<usize, SendError>, now: Moment) {
         let Some(Attempt { record, mut later, started_at, is_retry }) = self.open.remove(&ticket) else { return };
-        self.open_retries -= usize::from(is_retry);
+        if is_retry {
+            self.open_retries -= 1;
+        }
         match outcome.as_ref().map_err(|error| error.kind) {
             Ok(_) => self.limit.succeeded(started_at, self.open.len() + 1, now),
             Err(ErrorKind::TimedOut) => {
@@ -223,7 +227,7 @@ impl Queues {
 
     /// Records without a key have no order.
     fn order_key(&self, record: &Record) -> Option<OrderKey> {
-        let topic = (!self.orders_across_topics).then(|| Arc::clone(&record.topic));
+        let topic = if self.orders_across_topics { None } else { Some(Arc::clone(&record.topic)) };
         Some((topic, record.key.clone()?))
     }
 
@@ -237,9 +241,16 @@ impl Queues {
     /// Retries may all time out, so they get at most half of the limit. A single request goes to a new record first.
     fn next_retry(&self) -> Option<Moment> {
         let (retry_at, _) = self.delayed.keys().next()?;
-        let paced_until = self.retried_at.filter(|_| self.history.is_outage()).map(|at| at.after(OUTAGE_INTERVAL));
-        let share = (self.limit.current() / 2).max(usize::from(self.new.is_empty()));
-        paced_until.max(Some(*retry_at)).filter(|_| self.open_retries < share)
+        // Retries get half of the limit, so that they cannot starve new records. With a limit of one, they wait for those.
+        let min_share = if self.new.is_empty() { 1 } else { 0 };
+        let share = (self.limit.current() / 2).max(min_share);
+        if self.open_retries >= share {
+            return None;
+        }
+        match self.retried_at {
+            Some(at) if self.history.is_outage() => Some(at.after(OUTAGE_INTERVAL).max(*retry_at)),
+            _ => Some(*retry_at),
+        }
     }
 
     fn classify(&mut self, record: &Record, error: SendError, now: Moment) -> Failure {

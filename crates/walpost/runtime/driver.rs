@@ -263,13 +263,15 @@ impl<S: Source> Driver<'_, S> {
     /// Reports the events that their writers expect to be handled differently.
     fn report_writers(&mut self) {
         let skipped_messages = self.session.non_transactional_messages();
-        if std::mem::replace(&mut self.skipped_messages, skipped_messages) < skipped_messages {
+        if skipped_messages > self.skipped_messages {
+            self.skipped_messages = skipped_messages;
             let message = "skipping non-transactional messages that have an outbox's prefix";
             let remedy = "pass true as the first argument of pg_logical_emit_message";
             raise_once(Finding::warning(codes::MESSAGE_NOT_TRANSACTIONAL, "outbox", message, remedy), Lifetime::HOUR);
         }
         let early_rows = self.session.early_rows();
-        if std::mem::replace(&mut self.early_rows, early_rows) < early_rows {
+        if early_rows > self.early_rows {
+            self.early_rows = early_rows;
             let message = "publishing a row at once although it is scheduled for later, because WAL mode ignores \
                            not_before and next_attempt_at";
             let remedy = "use poll mode for scheduled events";

@@ -121,7 +121,8 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
         };
         recorder.reconnecting("postgres", &reason);
         let wait = backoff.next_wait();
-        let (tries, wait_ms) = (backoff.tries(), wait.as_millis());
+        let tries = backoff.tries();
+        let wait_ms = wait.as_millis();
         tracing::warn!(code = "reconnecting", reason, tries, wait_ms, "retrying after a delay");
         sleep(wait).await;
     }
@@ -161,7 +162,8 @@ impl Driver {
             }
             tokio::select! {
                 () = sink.next_deliveries(&mut deliveries) => {
-                    let (now, wall) = (self.clock.now(), wall_clock());
+                    let now = self.clock.now();
+                    let wall = wall_clock();
                     for delivery in deliveries.drain(..) {
                         self.notice_refused_topic(&delivery);
                         self.reporter.delivered(&delivery, self.poller.row(delivery.ticket), wall);

@@ -260,7 +260,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
         match refusal {
             Refusal::Full => {
                 self.full_until = Some(now.after(FULL_RETRY));
-                self.ledger.record(ticket).into_iter().for_each(|record| self.throttle.refund(record));
+                if let Some(record) = self.ledger.record(ticket) {
+                    self.throttle.refund(record);
+                }
             }
             Refusal::Failed(failure) if failure.class == Class::Route && self.defer(ticket, &failure, now) => {}
             Refusal::Failed(failure) if self.count_attempt(ticket, &failure, was_alone, now) => {
@@ -276,7 +278,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let was_alone = self.is_alone(ticket);
         let item = self.ledger.item(ticket);
         let sent = item.map(|item| (item.identity, item.replay_id()));
-        let committed = item.and_then(Item::commit_time).filter(|_| outcome.is_ok());
+        let committed = if outcome.is_ok() { item.and_then(Item::commit_time) } else { None };
         if (self.bisection.attempts.has_closed_topics() || !self.closed_topics.is_empty())
             && outcome.is_ok()
             && let Some(record) = self.ledger.record(ticket)
@@ -297,7 +299,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let is_cancelled = matches!(sent, Some((_, Some(id))) if !self.dlq.is_replaying(id));
         match outcome {
             Ok(()) => {
-                match sent.filter(|_| !is_cancelled) {
+                match sent {
+                    _ if is_cancelled => {}
                     Some((_, Some(id))) => self.replay_delivered(id),
                     Some((row, None)) => self.forget_suspect(row),
                     None => {}
@@ -327,7 +330,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             Flow::ResetFailed { resume_at } | Flow::BackingOff { resume_at } => Some(resume_at),
             Flow::Normal | Flow::Retrying { .. } | Flow::Resetting { .. } | Flow::Collecting { .. } => None,
         };
-        let full_until = self.full_until.filter(|_| self.ledger.has_waiting());
+        let full_until = if self.ledger.has_waiting() { self.full_until } else { None };
         let retry = self.held.as_ref().and_then(|held| held.retry.as_ref());
         let retry_at = retry.map(|(_, retry_at)| *retry_at).filter(|retry_at| *retry_at > now);
         let waits_until = self.waits_until.filter(|until| *until > now);
@@ -434,8 +437,10 @@ impl<P: Copy + Ord> Dispatcher<P> {
             first.get_or_insert(ticket);
         }
         self.ledger.mark_in_flight(ticket);
-        if self.throttle.is_on() {
-            self.ledger.record(ticket).into_iter().for_each(|record| self.throttle.charge(record));
+        if self.throttle.is_on()
+            && let Some(record) = self.ledger.record(ticket)
+        {
+            self.throttle.charge(record);
         }
         Some(ticket)
     }

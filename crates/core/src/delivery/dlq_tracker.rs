@@ -198,18 +198,19 @@ impl DlqTracker {
     pub(super) fn limit_error(&self, cause: &Cause, row: &WalRow) -> Option<Failure> {
         match cause {
             Cause::Row(reason) | Cause::Route(reason) if cause.is_root() => {
-                let is_flooded = self.open.roots >= self.policy.flood_limit;
-                is_flooded.then(|| {
-                    flood_limit_error(self.open.roots, self.uncommitted_writes, self.policy.flood_limit, reason)
-                })
+                if self.open.roots < self.policy.flood_limit {
+                    return None;
+                }
+                Some(flood_limit_error(self.open.roots, self.uncommitted_writes, self.policy.flood_limit, reason))
             }
             Cause::Route(reason) if self.exceeds_key_limit(row) => Some(key_limit_error(self.parked_keys(), reason)),
             Cause::Row(_) | Cause::Route(_) | Cause::Parked => {
                 let bytes = self.open.parked_bytes.saturating_add(row.stored_bytes(self.policy.keep));
-                let is_full = bytes > self.policy.parked_bytes && self.open.parked_bytes > 0;
-                is_full.then(|| {
-                    parked_limit_error(self.open.parked_bytes, self.uncommitted_writes, self.policy.parked_bytes)
-                })
+                // The first row is always admitted, because one that exceeds the limit by itself could never be parked.
+                if bytes <= self.policy.parked_bytes || self.open.parked_bytes == 0 {
+                    return None;
+                }
+                Some(parked_limit_error(self.open.parked_bytes, self.uncommitted_writes, self.policy.parked_bytes))
             }
         }
     }
@@ -235,7 +236,7 @@ impl DlqTracker {
         let is_root = cause.is_root();
         let is_follower = cause == Cause::Parked;
         let waits_for_earlier = !is_follower || self.key_entries(row).is_some_and(|entries| entries.is_late);
-        let key = self.parking_key(row).filter(|_| !(is_root && self.skips_roots()));
+        let key = if is_root && self.skips_roots() { None } else { self.parking_key(row) };
         if let Some(key) = &key {
             self.table_names.entry(row.head.relation_id()).or_default().insert(key.table.clone());
         }
@@ -246,7 +247,9 @@ impl DlqTracker {
         if let Some(entries) = footprint.key.as_ref().and_then(|key| self.open.key_entries_mut(key)) {
             if is_follower { entries.followers += 1 } else { entries.cancel_unparking() }
         }
-        self.uncommitted_writes += u64::from(self.is_transactional);
+        if self.is_transactional {
+            self.uncommitted_writes += 1;
+        }
         // Keep WAL order: this row may have been in flight when a later row was queued.
         let later = self.writes.unsubmitted().position(|other| other.ticket > ticket);
         self.writes.insert(later, QueuedWrite { ticket, place, cause, footprint, waits_for_earlier });
@@ -277,7 +280,10 @@ impl DlqTracker {
         if let Some(write) = next_write {
             return Some(DlqCommand::Write(write.ticket, write.cause.clone()));
         }
-        (self.inventory == InventoryState::Needed).then(|| self.take_inventory())
+        if self.inventory == InventoryState::Needed {
+            return Some(self.take_inventory());
+        }
+        None
     }
 
     fn take_inventory(&mut self) -> DlqCommand {
@@ -290,7 +296,8 @@ impl DlqTracker {
         let waits_for_earlier = |write: &&QueuedWrite| write.waits_for_earlier && !self.is_transactional;
         let Some(next) = self.writes.unsubmitted().next().filter(waits_for_earlier) else { return false };
         if self.isolates_keys {
-            let from = self.blocked_by.filter(|_| self.blocked_write == Some(next.ticket));
+            // For the same write, the search continues where it stopped.
+            let from = if self.blocked_write == Some(next.ticket) { self.blocked_by } else { None };
             self.blocked_by = self.first_undecided_of_key(ledger, from, next.ticket);
             self.blocked_write = Some(next.ticket);
         } else {

@@ -210,8 +210,11 @@ impl<P: Copy + Ord> Ledger<P> {
         }
         self.waiting += 1;
         let is_replay = !item.is_from_wal();
-        let events = self.events - u64::from(!is_replay);
-        let (number, identity, state) = (self.next, item.identity, State::Waiting);
+        // The count of events before this one. A replay was not added to it.
+        let events = if is_replay { self.events } else { self.events - 1 };
+        let number = self.next;
+        let identity = item.identity;
+        let state = State::Waiting;
         // Grow by a quarter instead of doubling. A ring buffer eventually touches all of its capacity, so spare
         // capacity becomes resident memory.
         if self.entries.len() == self.entries.capacity() {
@@ -371,7 +374,9 @@ impl<P: Copy + Ord> Ledger<P> {
         let is_replay = entry.is_replay();
         self.in_flight -= 1;
         self.waiting += 1;
-        self.replays.waiting += usize::from(is_replay);
+        if is_replay {
+            self.replays.waiting += 1;
+        }
         self.cursor = self.cursor.min(ticket.0);
         Report::Answered
     }
@@ -484,8 +489,12 @@ impl<P: Copy + Ord> Ledger<P> {
         entry.state = state;
         let is_replay = entry.is_replay();
         self.waiting -= 1;
-        self.replays.waiting -= usize::from(is_replay);
-        self.cursor += u64::from(self.cursor == ticket.0);
+        if is_replay {
+            self.replays.waiting -= 1;
+        }
+        if self.cursor == ticket.0 {
+            self.cursor += 1;
+        }
         true
     }
 

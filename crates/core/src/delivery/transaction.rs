@@ -82,7 +82,9 @@ impl SinkTransaction {
     pub(crate) fn undo_add(&mut self) {
         self.records = self.records.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(self.last_weight as u64);
-        self.started_at = self.started_at.filter(|_| self.records > 0);
+        if self.records == 0 {
+            self.started_at = None;
+        }
     }
 
     /// Starts a new, empty transaction after a commit.
@@ -116,8 +118,10 @@ impl SinkTransaction {
     /// between a commit and the server sending it.
     pub(crate) fn is_full(&self, now: Moment, delay: Duration) -> bool {
         let TransactionLimits { interval, max_records, max_bytes, timeout } = self.limits;
-        let is_old = |age| age >= interval && age >= (delay / 10).min(MAX_BACKLOG_INTERVAL).min(timeout / 4);
-        self.started_at.is_some_and(|since| is_old(now.since(since)))
+        // In a backlog, a longer transaction adds little to the lag and saves commits. It must stay far from its timeout.
+        let backlog_interval = (delay / 10).min(MAX_BACKLOG_INTERVAL).min(timeout / 4);
+        let max_age = interval.max(backlog_interval);
+        self.started_at.is_some_and(|since| now.since(since) >= max_age)
             || self.records >= max_records
             || self.bytes >= max_bytes
     }
@@ -149,6 +153,9 @@ impl SinkTransaction {
 
     /// Returns when to warn about the transaction's age.
     pub(crate) fn warn_at(&self) -> Option<Moment> {
-        self.started_at.filter(|_| !self.has_warned).map(|since| since.after(self.limits.timeout / 2))
+        if self.has_warned {
+            return None;
+        }
+        Some(self.started_at?.after(self.limits.timeout / 2))
     }
 }

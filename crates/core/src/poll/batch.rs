@@ -131,7 +131,9 @@ impl Batch {
     }
 
     pub(super) fn failed(&mut self, index: usize, failed: Failed, blocks_key: bool) {
-        self.blocked_keys.extend(self.entries[index].row.key.filter(|_| blocks_key));
+        if blocks_key {
+            self.blocked_keys.extend(self.entries[index].row.key);
+        }
         self.outcomes.failed.push(failed);
         self.finish(index);
     }

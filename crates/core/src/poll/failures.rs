@@ -30,7 +30,9 @@ impl Failures {
         }
         let count = self.dead_by_topic.entry(topic).or_default();
         let is_admitted = *count < limit;
-        *count += u64::from(is_admitted);
+        if is_admitted {
+            *count += 1;
+        }
         is_admitted
     }
 

@@ -43,7 +43,10 @@ impl Leases {
 
     /// Returns the token of a bucket whose rows may be published now.
     pub(super) fn token(&self, bucket: u8, now: Moment) -> Option<i64> {
-        self.tokens.get(&bucket).copied().filter(|_| now < self.valid_until)
+        if now >= self.valid_until {
+            return None;
+        }
+        self.tokens.get(&bucket).copied()
     }
 
     /// Returns the buckets to read, with their tokens. Buckets beyond the share only finish their batch.
@@ -89,7 +92,8 @@ impl Leases {
 
     /// Returns when the next request is due, and when the leases stop being valid.
     pub(super) fn deadlines(&self) -> [Option<Moment>; 2] {
-        [self.requested_at.is_none().then_some(self.next_at), Some(self.valid_until)]
+        let next_request = if self.requested_at.is_none() { Some(self.next_at) } else { None };
+        [next_request, Some(self.valid_until)]
     }
 }
 

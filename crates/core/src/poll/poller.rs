@@ -157,7 +157,8 @@ impl Poller {
     /// Offers the waiting records to `sink`, which behaves like [`Sink::publish`](crate::port::Sink::publish).
     pub fn publish(&mut self, now: Moment, sink: impl FnMut(Ticket, &Record) -> Result<(), Refusal>) {
         self.abandon_expired(now);
-        self.offer_at = self.publisher.publish(now, sink).then(|| now.after(SHORT_WAIT));
+        let must_offer_again = self.publisher.publish(now, sink);
+        self.offer_at = if must_offer_again { Some(now.after(SHORT_WAIT)) } else { None };
     }
 
     /// Handles a delivery report, and returns the record if it was acknowledged.
@@ -254,7 +255,10 @@ impl Poller {
             let must_wait = self.leave_out_slow_keys(&mut found);
             let Rows { bucket, claim, rows, bytes, has_more } = found;
             let is_used = must_wait || has_more || !rows.is_empty();
-            let Some(busy) = self.busy.get_mut(&bucket).filter(|_| is_used) else { continue };
+            if !is_used {
+                continue;
+            }
+            let Some(busy) = self.busy.get_mut(&bucket) else { continue };
             empty.retain(|other| *other != bucket);
             if must_wait {
                 if has_more {
@@ -354,13 +358,15 @@ impl Poller {
             records: batches.iter().map(|batch| batch.unfinished).sum(),
             bytes: batches.iter().map(|batch| batch.bytes).sum(),
         };
-        let outage = self.publisher.outage.clone().filter(|_| pending.records > 0);
+        // An outage counts only while a record waits for its end.
+        let outage = if pending.records > 0 { self.publisher.outage.clone() } else { None };
         let breaker = match outage {
             None => Breaker::Closed,
             Some(_) if self.publisher.is_open(now) => Breaker::HalfOpen,
             Some(_) => Breaker::Open,
         };
-        let (in_flight, rate_limited) = (self.publisher.in_flight, self.publisher.throttle.waited());
+        let in_flight = self.publisher.in_flight;
+        let rate_limited = self.publisher.throttle.waited();
         Status { leases: self.leases.count(now), pending, in_flight, outage, breaker, rate_limited }
     }
 
@@ -446,11 +452,15 @@ impl Poller {
         let mut rows = 0;
         // The result names the fenced buckets, so a write has only one token for each.
         let mut buckets = BTreeSet::new();
-        let has_room = |outcomes: &&Outcomes| {
-            rows += outcomes.len();
-            rows - outcomes.len() < WRITE_ROWS && buckets.insert(outcomes.bucket)
-        };
-        let outcomes: Vec<Outcomes> = self.unwritten.iter().take_while(has_room).cloned().collect();
+        let mut outcomes = Vec::new();
+        for unwritten in &self.unwritten {
+            if rows >= WRITE_ROWS || buckets.contains(&unwritten.bucket) {
+                break;
+            }
+            rows += unwritten.len();
+            buckets.insert(unwritten.bucket);
+            outcomes.push(unwritten.clone());
+        }
         self.writing = Some(Writing::Outcomes(outcomes.len()));
         self.unwritten_since.get_or_insert(now);
         Some(Request::Write(outcomes))

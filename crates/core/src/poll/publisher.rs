@@ -213,7 +213,8 @@ impl Publisher {
                 current += 1;
                 continue;
             };
-            let (position, ticket) = ((current, index), self.batches[current].ticket(index));
+            let position = (current, index);
+            let ticket = self.batches[current].ticket(index);
             if self.fails_unsent(position, now) {
                 continue;
             }
@@ -292,7 +293,7 @@ impl Publisher {
         }
         // No row uses up two attempts on one failure of its topic.
         let delay = self.failures.delay(&self.settings, attempts, self.seed ^ id.cast_unsigned()).max(CLOSED_FOR);
-        let retry_after = (!is_dead).then_some(delay);
+        let retry_after = if is_dead { None } else { Some(delay) };
         let blocks_key = retry_after.is_some() || self.settings.on_bad_row != OnBadRow::DeadLetter;
         let attempts = attempts.saturating_add(1);
         batch.failed(index, Failed { id, attempts, reason, retry_after, label, version }, blocks_key);
@@ -322,7 +323,10 @@ impl Publisher {
     pub(super) fn delivered(&mut self, Delivery { ticket, outcome }: Delivery, now: Moment) -> Option<Record> {
         let position @ (batch, index) = self.position_of(ticket)?;
         let entry = &self.batches[batch].entries[index];
-        let record = entry.record().filter(|_| entry.state == State::InFlight)?;
+        if entry.state != State::InFlight {
+            return None;
+        }
+        let record = entry.record()?;
         self.in_flight -= 1;
         if let Some(topic) = self.closed.of(record) {
             topic.probe = None;
@@ -417,7 +421,9 @@ impl Publisher {
     fn sink_failed(&mut self, failure: Failure) {
         match failure.class {
             Class::Configuration => {
-                self.batches.iter_mut().for_each(|batch| batch.is_abandoned = true);
+                for batch in &mut self.batches {
+                    batch.is_abandoned = true;
+                }
                 self.fatal.get_or_insert(Fatal::Sink(failure));
             }
             Class::Sink => self.outage = Some(failure),
@@ -457,7 +463,9 @@ impl Publisher {
         let part_size = self.new_suspects.len().div_ceil(PARTS);
         for ticket in self.new_suspects.drain(..) {
             for batch in &mut self.batches {
-                batch.index_of(ticket).into_iter().for_each(|index| batch.entries[index].part_size = part_size);
+                if let Some(index) = batch.index_of(ticket) {
+                    batch.entries[index].part_size = part_size;
+                }
             }
         }
         let is_explained = std::mem::take(&mut self.is_explained);

@@ -147,19 +147,23 @@ impl Binding {
         let is_trace = |name: &str| extensions.trace_column.as_deref() == Some(name);
         let trace = relation.columns.iter().position(|column| is_trace(column.name));
         placed.extend(trace.map(Placed::Trace));
-        placed.extend(trace.filter(|_| extensions.trace_baggage).map(Placed::Baggage));
+        if extensions.trace_baggage {
+            placed.extend(trace.map(Placed::Baggage));
+        }
         let fields = placed.iter().filter_map(|placed| match placed {
             Placed::Envelope(Ok(field)) => Some(field),
             _ => None,
         });
         let is_enveloped = options.is_enveloped();
-        let version = options.table_field_event_schema_version.as_ref().filter(|_| is_enveloped);
+        let version = if is_enveloped { options.table_field_event_schema_version.as_ref() } else { None };
         let streamed = || TableName { schema: relation.namespace.to_owned(), table: relation.name.to_owned() };
         let id = relation.columns.iter().position(|column| column.name == options.table_field_event_id);
+        let unique_id = match id {
+            Some(id) if extensions.id_is_unique => Some((extensions.table.clone().unwrap_or_else(streamed), id)),
+            _ => None,
+        };
         Self {
-            unique_id: id
-                .filter(|_| extensions.id_is_unique)
-                .map(|id| (extensions.table.clone().unwrap_or_else(streamed), id)),
+            unique_id,
             width: relation.columns.len(),
             extractions: None,
             filters: extensions.filters.iter().map(|filter| finder.filter(filter)).collect(),
@@ -352,9 +356,9 @@ impl<'r, 'a> Finder<'r, 'a> {
             })?),
         };
         let name = &options.route_by_field;
-        match routes.only_topic().filter(|_| !self.has(name)) {
-            Some(topic) => Ok(Route::Fixed(Arc::clone(topic))),
-            None => Ok(Route::Column(self.typed(name, Role::ROUTE)?, routes)),
+        match routes.only_topic() {
+            Some(topic) if !self.has(name) => Ok(Route::Fixed(Arc::clone(topic))),
+            _ => Ok(Route::Column(self.typed(name, Role::ROUTE)?, routes)),
         }
     }
 
@@ -384,7 +388,7 @@ impl<'r, 'a> Finder<'r, 'a> {
     fn body<'f>(&self, options: &Options, fields: impl Iterator<Item = &'f EnvelopeField>) -> Slot<Body> {
         let name = &options.table_field_event_payload;
         let (column, column_type) = self.find(name, Role::PAYLOAD)?;
-        let fields = options.is_enveloped().then(|| fields.map(EnvelopeField::schema).collect());
+        let fields = if options.is_enveloped() { Some(fields.map(EnvelopeField::schema).collect()) } else { None };
         let names = (self.schema, self.relation.name);
         Body::new(options, self.connector, names, (column, column_type), fields)
             .map_err(|reason| self.unusable(name, Role::PAYLOAD, &reason))

@@ -89,7 +89,10 @@ impl Routes {
             return Err(OptionError::new("route.topic.replacement", reason.clone()));
         }
         let is_default = options.route_topic_regex == DEFAULT_REGEX;
-        let fixed = replacement.as_ref().ok().and_then(Replacement::fixed).filter(|_| is_default);
+        let fixed = match &replacement {
+            Ok(replacement) if is_default => replacement.fixed(),
+            _ => None,
+        };
         let fixed = fixed.and_then(|topic| renamed(rename.as_deref(), topic.to_owned()).ok());
         let only = match fixed.as_deref().map(|topic| (topic, topic_name::broken_rule(topic))) {
             Some((topic, None)) => Some(Arc::from(topic)),

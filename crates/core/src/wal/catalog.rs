@@ -224,7 +224,7 @@ impl Catalog {
         };
         // The stored record may be older than the transform's rules or the filters, and so contain what they keep out.
         let has_rules = outbox.router.has_transform() || !outbox.router.extensions().filters.is_empty();
-        let stored = dead_letter.record.as_ref().filter(|_| !has_rules);
+        let stored = if has_rules { None } else { dead_letter.record.as_ref() };
         let insert = Message::parse(&dead_letter.row.insert);
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
             let reason = "[dlq_entry_damaged] cannot parse the row stored in the dead letter";
@@ -275,9 +275,9 @@ impl Catalog {
     /// Handles a `Type` message, which names a type that is not built in, or the base type of a domain
     /// (`logicalrep_write_typ` in proto.c). An empty namespace means `pg_catalog`.
     pub fn learn_type(&mut self, message: &Type<'_>) {
-        match oid::of_name(message.name).filter(|_| message.namespace.is_empty()) {
-            Some(base) => self.bases.insert(message.id, base),
-            None => self.bases.remove(&message.id),
+        match oid::of_name(message.name) {
+            Some(base) if message.namespace.is_empty() => self.bases.insert(message.id, base),
+            _ => self.bases.remove(&message.id),
         };
     }
 

@@ -278,10 +278,15 @@ impl Session {
         };
         self.dispatcher.refused(ticket, refusal, now);
         self.end_on_fatal_error(now);
-        let Some(transaction) = self.sink_transaction.as_mut().filter(|_| was_offered) else { return };
+        if !was_offered {
+            return;
+        }
+        let Some(transaction) = &mut self.sink_transaction else { return };
         transaction.undo_add();
         // A sink that needs a reset has lost the open transaction.
-        if let Some(failure) = failure.filter(|_| self.dispatcher.is_resetting()) {
+        if let Some(failure) = failure
+            && self.dispatcher.is_resetting()
+        {
             self.fail_transaction(failure, now);
         }
     }
@@ -332,7 +337,10 @@ impl Session {
 
     /// Applies the insert that waited for its table's description or name. An ending session leaves it to the next.
     fn apply_deferred(&mut self) {
-        let Some(frame) = self.decoder.take_deferred().filter(|_| self.is_reading()) else { return };
+        let Some(frame) = self.decoder.take_deferred() else { return };
+        if !self.is_reading() {
+            return;
+        }
         match self.decoder.apply(&frame, &mut self.dispatcher.ledger) {
             Ok(Some(item)) => self.admit(item),
             Ok(None) => {}
@@ -413,7 +421,9 @@ impl Session {
         match outcome {
             Ok(()) => {
                 self.feedback.checkpointed();
-                self.sink_transaction.iter_mut().for_each(SinkTransaction::committed);
+                if let Some(transaction) = &mut self.sink_transaction {
+                    transaction.committed();
+                }
                 let position = self.feedback.checkpointed_position();
                 self.dispatcher.committed(|row| row.commit_lsn >= position);
             }
@@ -514,7 +524,7 @@ impl Session {
             .deadline(now)
             .into_iter()
             .chain(transaction_timers)
-            .chain(self.decoder.schema_wait.as_ref().filter(|_| self.is_reading()).and_then(|wait| wait.retry_at()))
+            .chain(self.schema_retry_at())
             .chain(self.replay_wait.as_ref().map(|wait| wait.retry_at).filter(|at| *at > now))
             .chain([feedback, phase])
             .fold(awake, Moment::min)

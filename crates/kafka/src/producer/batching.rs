@@ -200,7 +200,8 @@ impl<T> Batcher<T> {
 
     /// Returns whether a record of this size is within the capacity. A single record always is.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        let (Window { records: max_records, bytes: max_bytes }, records) = (self.options.capacity, self.outstanding());
+        let Window { records: max_records, bytes: max_bytes } = self.options.capacity;
+        let records = self.outstanding();
         records == 0 || (records < max_records && self.waiting.bytes + self.sent.bytes + bytes <= max_bytes)
     }
 
@@ -213,7 +214,7 @@ impl<T> Batcher<T> {
 
     /// Returns the topic and the number of the partition that has been stalled for longest, and since when it is stuck.
     pub(crate) fn stalled(&self) -> Option<(usize, i32, Instant)> {
-        self.oldest_batch().filter(|_| self.is_stalled)
+        if self.is_stalled { self.oldest_batch() } else { None }
     }
 
     /// Returns the topic and the partition of the oldest batch in flight, and [since when](Self::stuck_since) it is stuck.
@@ -333,8 +334,8 @@ impl<T> Batcher<T> {
     /// Returns when [`next_batch`](Self::next_batch) or [`window`](Self::window) may change, unless a report, a lookup
     /// or the end of a flush comes first.
     pub(crate) fn deadline(&mut self, flushing: Flushing) -> Option<Instant> {
-        let overdue_at = self.next_overdue_at().filter(|_| self.is_saturated());
-        let stalled_at = self.stalled_at().filter(|_| !self.is_stalled);
+        let overdue_at = if self.is_saturated() { self.next_overdue_at() } else { None };
+        let stalled_at = if self.is_stalled { None } else { self.stalled_at() };
         let due_at = self.next_due(flushing).map(|(due_at, _)| due_at);
         [due_at, overdue_at, stalled_at].into_iter().flatten().min()
     }
@@ -455,7 +456,11 @@ impl<T> Batcher<T> {
     /// Returns when the oldest batch makes its partition count as stalled, if a newer batch was acknowledged.
     fn stalled_at(&self) -> Option<Instant> {
         let oldest = self.queues[*self.in_flight.front()?].batch()?;
-        (oldest.number < self.newest_acknowledged).then(|| oldest.sent_at.max(self.oldest_ended_at) + STALLED)
+        // A batch is stalled only if a later one has overtaken it. Otherwise all partitions are equally slow.
+        if oldest.number >= self.newest_acknowledged {
+            return None;
+        }
+        Some(oldest.sent_at.max(self.oldest_ended_at) + STALLED)
     }
 
     fn on_sent(&mut self, index: usize, tickets: impl ExactSizeIterator<Item = Ticket>, bytes: usize, now: Instant) {

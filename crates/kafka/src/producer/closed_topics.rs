@@ -19,7 +19,10 @@ impl Producer {
 
     /// Fails a topic's records if its last lookup found it closed, and returns whether it did.
     pub(super) fn defer_topic(&mut self, topic: usize) -> bool {
-        let Some(code) = self.counts.refusal(topic).filter(|_| self.defers_closed_routes) else { return false };
+        if !self.defers_closed_routes {
+            return false;
+        }
+        let Some(code) = self.counts.refusal(topic) else { return false };
         let Some(entries) = self.batcher.withdraw_unassigned(topic) else { return false };
         let name = self.counts.name(topic);
         for entry in entries {

@@ -155,7 +155,8 @@ impl PartitionCounts {
 
     fn queue(&mut self, topic: usize, is_needed: bool) {
         let topic = &mut self.topics[topic];
-        if !std::mem::replace(&mut topic.is_lookup_pending, true) {
+        if !topic.is_lookup_pending {
+            topic.is_lookup_pending = true;
             topic.is_needed = is_needed;
             self.queued.push(topic.clone());
         }
@@ -221,12 +222,19 @@ impl PartitionCounts {
         let count = found.map(|partitions| partitions.count);
         self.running -= 1;
         let topic = &mut self.topics[index];
-        self.running_for_new -= usize::from(topic.count.is_none());
-        self.deleted -= usize::from(topic.is_deleted());
+        if topic.count.is_none() {
+            self.running_for_new -= 1;
+        }
+        if topic.is_deleted() {
+            self.deleted -= 1;
+        }
         topic.error = result.err();
-        self.deleted += usize::from(topic.is_deleted());
+        if topic.is_deleted() {
+            self.deleted += 1;
+        }
         topic.answered_at = Some(Instant::now());
-        (topic.is_lookup_pending, topic.count) = (false, count.or(topic.count));
+        topic.is_lookup_pending = false;
+        topic.count = count.or(topic.count);
         if let Some(partitions) = count
             && let Some(before) = self.last_seen.counts().insert(topic.name.to_string(), partitions)
             && before != partitions
@@ -251,8 +259,10 @@ fn partitions_changed(topic: &str, before: usize, now: usize) -> Finding {
 /// Looks up one topic after another, until the receiver is dropped.
 fn look_up(client: &Client, creator: Option<&Settings>, topics: Vec<Topic>, answers: &UnboundedSender<Lookup>) {
     for Topic { index, name: topic, is_needed, .. } in topics {
-        let found = match (fetch_partitions(client, &topic), creator.filter(|_| is_needed)) {
-            (Err(Code::UnknownTopicOrPartition), Some(settings)) if topic_creation::create(settings, &topic) => {
+        let found = match (fetch_partitions(client, &topic), creator) {
+            (Err(Code::UnknownTopicOrPartition), Some(settings))
+                if is_needed && topic_creation::create(settings, &topic) =>
+            {
                 await_partitions(client, &topic).ok_or(Code::Unknown)
             }
             (found, _) => found,

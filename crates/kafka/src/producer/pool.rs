@@ -174,7 +174,7 @@ impl Producer {
         }
         let has_grown = self.pool.size() > 1 || self.pool.starting.is_some();
         let may_grow = self.batcher.congestion.traffic() == Traffic::Congested;
-        (has_grown || may_grow).then(|| self.pool.sizing.review_at())
+        if has_grown || may_grow { Some(self.pool.sizing.review_at()) } else { None }
     }
 
     /// Gives the extra clients no more batches. `reason` completes the log message.

@@ -132,7 +132,10 @@ impl Probe {
             let Some(request) = &mut self.request else {
                 sleep_until(self.next_at).await;
                 let client = client.clone();
-                let topic = self.topic.clone().filter(|_| awaits_answer).or_else(|| self.idle_topic.clone());
+                let topic = match &self.topic {
+                    Some(topic) if awaits_answer => Some(topic.clone()),
+                    _ => self.idle_topic.clone(),
+                };
                 let may_name_any = !self.creates_topics;
                 let own_topic = self.topic.clone();
                 let probe = move || send_probe(&client, topic.as_deref(), may_name_any, own_topic.as_deref());

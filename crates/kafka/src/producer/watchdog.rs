@@ -59,7 +59,10 @@ impl Producer {
     /// Returns when a watchdog must start.
     pub(super) fn watch_at(&self) -> Option<Instant> {
         let (_, _, stuck_since) = self.batcher.oldest_batch()?;
-        self.watchdog.is_none().then(|| stuck_since + WATCH_AFTER)
+        if self.watchdog.is_some() {
+            return None;
+        }
+        Some(stuck_since + WATCH_AFTER)
     }
 
     pub(super) fn watch_oldest_batch(&mut self, now: Instant) {
@@ -94,7 +97,8 @@ async fn watch(client: Client, extra: Option<Client>, settings: Settings, topic:
             Diagnosis::ClientMayBeStuck(suspicion) => break suspicion,
             Diagnosis::ReplicasLag => {}
             Diagnosis::TooFewReplicas(finding) => {
-                if !std::mem::replace(&mut is_reported, true) {
+                if !is_reported {
+                    is_reported = true;
                     log_finding!(&finding, %topic, partition);
                 }
                 lasting::show(finding, Lifetime::For(2 * CHECKS * INTERVAL));
@@ -149,7 +153,9 @@ async fn await_answers(client: &Client, topic: &Arc<str>, partition: i32) -> Rep
         let topic = Arc::clone(topic);
         let found = spawn_blocking(move || check(&client, &topic, partition)).await.unwrap_or_default();
         passed = if found.is_some() { passed + 1 } else { 0 };
-        if let Some(replicas) = found.filter(|_| passed >= CHECKS) {
+        if let Some(replicas) = found
+            && passed >= CHECKS
+        {
             return replicas;
         }
     }
@@ -187,5 +193,9 @@ fn check(client: &Client, topic: &str, partition: i32) -> Option<Replicas> {
     };
     let replicas = Replicas { assigned: found.replicas().len(), in_sync: found.isr().len() };
     let has_majority = 2 * replicas.in_sync > replicas.assigned;
-    (found.leader() >= 0 && has_majority && client.raw().ping(found.leader(), topic, INTERVAL)).then_some(replicas)
+    if found.leader() < 0 || !has_majority {
+        return None;
+    }
+    let leader_answers = client.raw().ping(found.leader(), topic, INTERVAL);
+    leader_answers.then_some(replicas)
 }

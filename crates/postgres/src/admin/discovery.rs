@@ -89,9 +89,6 @@ pub struct Counts {
 
 /// Counts a table's rows in one scan. `order` is a timestamp or an integer column. Returns `None` if the server refuses
 /// the read, or it takes too long.
-///
-/// # Errors
-/// The session has ended.
 pub async fn count(
     session: &Session,
     table: &TableName,
@@ -123,9 +120,6 @@ pub async fn count(
 }
 
 /// Returns the users' tables, without partitions and temporary tables.
-///
-/// # Errors
-/// The session has ended.
 pub async fn tables(session: &Session) -> Result<Vec<Listed>, Error> {
     let listed = |row: &Row| {
         let name = table_name(row, "schema", "name")?;
@@ -135,26 +129,17 @@ pub async fn tables(session: &Session) -> Result<Vec<Listed>, Error> {
 }
 
 /// Returns the server's `wal_level`.
-///
-/// # Errors
-/// The session has ended.
 pub async fn wal_level(session: &Session) -> Result<String, Error> {
     Ok(super::inspect::read_server(session).await?.0.wal_level)
 }
 
 /// Returns the first integer column that a sequence fills.
-///
-/// # Errors
-/// The session has ended.
 pub async fn serial_column(session: &Session, table: &TableName) -> Result<Option<String>, Error> {
     let rows = session.query(SERIAL_COLUMN, &[&table.schema, &table.table]).await?;
     rows.first().map(|row| field(row, "name")).transpose()
 }
 
 /// Returns a name for this database's slot, if another database has the default one.
-///
-/// # Errors
-/// The session has ended.
 pub async fn other_slot_name(session: &Session) -> Result<Option<String>, Error> {
     const NAME: &str = "
 WITH taken AS (SELECT slot_name::text FROM pg_replication_slots WHERE database IS DISTINCT FROM current_database())
@@ -167,9 +152,6 @@ SELECT min(name COLLATE \"C\") FROM (
 }
 
 /// Returns the UUID columns that are unique. A partitioned table's index must also have the partition key.
-///
-/// # Errors
-/// The session has ended.
 pub async fn unique_uuids(session: &Session, table: &TableName) -> Result<Vec<String>, Error> {
     const UNIQUE: &str = "
 SELECT attname::text
@@ -184,18 +166,12 @@ WHERE (nspname::text, relname::text) = ($1, $2)
 
 /// Returns the values of a status column. They come from the start of the table, where a sample of the newest rows
 /// does not look. If the server refuses that read, only the constraints are returned.
-///
-/// # Errors
-/// The session has ended.
 pub async fn values(session: &Session, table: &TableName, column: &str) -> Result<Values, Error> {
     let constraints = texts(&session.query(CONSTRAINTS, &[&table.schema, &table.table, &column]).await?)?;
     Ok(Values { used: first_values(session, table, column, MAX_ROWS).await?, constraints })
 }
 
 /// Returns the most common values of a column in the table's first rows, or none if the server refuses the read.
-///
-/// # Errors
-/// The session has ended.
 pub async fn first_values(
     session: &Session,
     table: &TableName,
@@ -220,9 +196,6 @@ fn texts(rows: &[Row]) -> Result<Vec<String>, Error> {
 }
 
 /// Returns whether a column has a constraint like the reference table's, which admits only these values.
-///
-/// # Errors
-/// The session has ended.
 pub async fn admits_only(
     session: &Session,
     table: &TableName,
@@ -236,9 +209,6 @@ pub async fn admits_only(
 }
 
 /// Returns a name for the slot and the publication of a table, if the default ones serve only other tables.
-///
-/// # Errors
-/// The session has ended.
 pub async fn name_beside_other_relay(session: &Session, table: &TableName) -> Result<Option<String>, Error> {
     const NAME: &str = "
 SELECT left(regexp_replace(lower(concat_ws('_', 'walpost', left(current_database(), 16), $1::text, $2::text)),

@@ -72,9 +72,6 @@ pub(crate) async fn wait_for_standbys(session: &Session, flushed: PgLsn, limit: 
 }
 
 /// Reads the failover configuration of the server and the slot.
-///
-/// # Errors
-/// The session has ended.
 pub async fn look(session: &Session, slot: &SlotName) -> Result<Failover, Error> {
     let row = session.query_one(FAILOVER_STATE, &[&slot.as_str()]).await?;
     Ok(Failover {

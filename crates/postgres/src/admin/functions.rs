@@ -41,9 +41,6 @@ WHERE pronamespace = 'pg_catalog'::regnamespace AND proname = ANY ((SELECT strin
 ORDER BY 2";
 
 /// Returns an error if the relay could not publish, and a warning if only other work would fail.
-///
-/// # Errors
-/// The session has ended.
 pub async fn denied_functions(
     session: &Session,
     is_polling: bool,

@@ -12,18 +12,12 @@ const IS_PATRONI: &str = "
 SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name IN ('Patroni', 'Patroni heartbeat', 'Patroni restapi'))";
 
 /// Returns whether Patroni is connected to this server.
-///
-/// # Errors
-/// The session has ended.
 pub async fn is_present(session: &Session) -> Result<bool, Error> {
     session.query_value(IS_PATRONI, &[]).await
 }
 
 /// Returns a warning if Patroni manages the server. Patroni's configuration is not visible through SQL, so the warning
 /// remains after the slot is listed.
-///
-/// # Errors
-/// The session has ended.
 pub async fn finding(session: &Session, slot: &SlotName) -> Result<Option<TextFinding>, Error> {
     Ok(is_present(session).await?.then(|| super::checks::patroni(slot).into()))
 }
@@ -36,9 +30,6 @@ SELECT EXISTS (SELECT FROM pg_replication_slots
 
 /// Whether the slot looks like one that Patroni created from its `slots` setting: Patroni is present, the slot is
 /// inactive, and the database has no publication yet. The caller must also know that no relay has a checkpoint for it.
-///
-/// # Errors
-/// The session has ended.
 pub async fn has_created(session: &Session, slot: &SlotName) -> Result<bool, Error> {
     Ok(is_present(session).await? && session.query_value(IS_UNUSED, &[&slot.as_str()]).await?)
 }

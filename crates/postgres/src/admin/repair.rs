@@ -93,9 +93,6 @@ WHERE oldest_commit_ts_xid::text::int8 > 2 AND id < 4294967296";
 const KEY: &str = "hashtextextended('walpost repair of ' || $1::text, 0)";
 
 /// Reads the privileges and statistics of an outbox. Returns `None` if the table does not exist.
-///
-/// # Errors
-/// The session has ended.
 pub async fn outbox(session: &Session, name: &TableName) -> Result<Option<Outbox>, Error> {
     let rows = session.query_prepared(&OUTBOX, &[&name.schema, &name.table]).await?;
     rows.first().map(outbox_from).transpose()
@@ -123,9 +120,6 @@ fn outbox_from(row: &Row) -> Result<Outbox, Error> {
 }
 
 /// Returns whether the server tracks commit timestamps and, if so, the oldest one that it has.
-///
-/// # Errors
-/// The session has ended.
 pub async fn tracks_commits(session: &Session) -> Result<TracksCommits, Error> {
     if !has_commit_timestamps(session).await? {
         return Ok(TracksCommits::No);
@@ -142,9 +136,6 @@ pub async fn has_commit_timestamps(session: &Session) -> Result<bool, Error> {
 }
 
 /// Counts the rows of an outbox before and after `since`. `id` is the event id column.
-///
-/// # Errors
-/// The session has ended, or the table cannot be read.
 pub async fn tally(session: &Session, table: &Table, id: &str, since: Timestamp) -> Result<Tally, Error> {
     let mut gap = FillTable::new(table.clone(), since);
     gap.columns.id = table.columns.iter().any(|column| column.name == id).then(|| id.to_owned());
@@ -158,9 +149,6 @@ async fn count(session: &Session, gap: &FillTable) -> Result<Counts, Error> {
 
 /// Counts the rows since `since` that, in the table's order, follow a row with the same `key` and a greater value in
 /// the column `reference`.
-///
-/// # Errors
-/// The session has ended, or the table cannot be read.
 pub async fn reordered_rows(
     session: &Session,
     table: &Table,
@@ -176,9 +164,6 @@ pub async fn reordered_rows(
 
 /// Finds the rows that were committed since `since` although the column `time` holds an earlier time. Returns their
 /// number and the earliest such time.
-///
-/// # Errors
-/// The session has ended, or the table cannot be read.
 pub async fn backdated_rows(
     session: &Session,
     table: &Table,
@@ -194,9 +179,6 @@ pub async fn backdated_rows(
 }
 
 /// Returns whether the session's role has USAGE on a schema. Returns false if the schema does not exist.
-///
-/// # Errors
-/// The session has ended.
 pub async fn may_use_schema(session: &Session, schema: &str) -> Result<bool, Error> {
     let query =
         "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1::text AND has_schema_privilege(oid, 'USAGE'))";
@@ -205,9 +187,6 @@ pub async fn may_use_schema(session: &Session, schema: &str) -> Result<bool, Err
 
 /// Takes a session-level advisory lock that prevents concurrent repairs of the slot. If another session holds the lock,
 /// the inner error contains its pid.
-///
-/// # Errors
-/// The session has ended.
 pub async fn lock(session: &Session, slot: &SlotName) -> Result<Result<(), Option<i32>>, Error> {
     let name = slot.as_str();
     let row = session.query_one(&format!("SELECT pg_try_advisory_lock({KEY})"), &[&name]).await?;

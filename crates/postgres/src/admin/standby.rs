@@ -50,9 +50,6 @@ pub struct Server {
 }
 
 /// Describes the session's server.
-///
-/// # Errors
-/// The session has ended.
 pub async fn read(session: &Session, slot: &SlotName) -> Result<Server, Error> {
     let row = session.query_one(STATE, &[&slot.as_str()]).await?;
     let slot = match (field(&row, "is_usable")?, field(&row, "is_synced")?) {
@@ -82,9 +79,6 @@ pub struct AbsentStandby {
 
 /// Returns the entries whose slot does not exist, or has been inactive for this long. A failover slot's stream waits
 /// for them.
-///
-/// # Errors
-/// The session has ended.
 pub async fn absent_standbys(
     session: &Session,
     inactive_for: std::time::Duration,

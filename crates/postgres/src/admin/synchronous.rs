@@ -168,9 +168,6 @@ pub(crate) fn wildcard_finding(setting: &str) -> Option<Finding> {
 }
 
 /// Returns a warning if the setting lists the relay's `application_name`.
-///
-/// # Errors
-/// The session has ended.
 pub async fn name_finding(session: &Session) -> Result<Option<TextFinding>, Error> {
     Ok(listed_name(session).await?.map(Into::into))
 }

@@ -33,9 +33,6 @@ WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text) A
        FROM (SELECT c.oid AS relid UNION SELECT relid::oid FROM pg_partition_tree(c.oid)) AS tables) >= $3";
 
 /// Returns those of some tables that, with all their partitions, are so large that a user would notice a scan.
-///
-/// # Errors
-/// The statement failed.
 pub async fn slow_to_scan<'a>(session: &Session, tables: &[&'a TableName]) -> Result<Vec<&'a TableName>, Error> {
     static IS_LARGE: LazyLock<String> = LazyLock::new(|| {
         for_each_table(&format!(
@@ -55,9 +52,6 @@ pub async fn slow_to_scan<'a>(session: &Session, tables: &[&'a TableName]) -> Re
 }
 
 /// Returns a note for each random ID, and for a time column without an index.
-///
-/// # Errors
-/// The statement failed.
 pub async fn table_costs(session: &Session, table: &TableName, time: Option<&str>) -> Result<Vec<Finding>, Error> {
     let subject = format!("outbox {table}");
     let quoted = quote_table(table);

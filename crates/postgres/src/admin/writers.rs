@@ -10,9 +10,6 @@ use crate::client::sql::Session;
 
 /// Returns the roles that may insert into a table, and have `synchronous_commit = off` as their own default in this
 /// database.
-///
-/// # Errors
-/// The catalog cannot be read.
 pub async fn roles_with_asynchronous_commits(session: &Session, table: &TableName) -> Result<Vec<String>, Error> {
     let query = format!(
         "SELECT pg_get_userbyid(setrole)::text FROM (

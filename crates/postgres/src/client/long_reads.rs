@@ -43,9 +43,6 @@ const YIELDED: &str = "WP001";
 ///
 /// A stateless session gets no mark, and marks the transaction of each long read instead. Behind a pooler, the mark
 /// would stay on a server connection that other clients use next, and the server's loop could terminate one of them.
-///
-/// # Errors
-/// The session has ended.
 pub async fn mark(session: &Session) -> Result<(), Error> {
     if session.is_stateless() {
         return Ok(());
@@ -54,9 +51,6 @@ pub async fn mark(session: &Session) -> Result<(), Error> {
 }
 
 /// Removes a session's mark.
-///
-/// # Errors
-/// The session has ended.
 pub async fn unmark(session: &Session) -> Result<(), Error> {
     if session.is_stateless() {
         return Ok(());
@@ -124,18 +118,12 @@ pub async fn end_when_blocking(session: &Session) -> Result<Option<i32>, Error> 
 }
 
 /// Terminates all marked sessions, and returns whether there were any.
-///
-/// # Errors
-/// The session has ended.
 pub async fn end_all(session: &Session) -> Result<bool, Error> {
     let query = format!("SELECT pg_terminate_backend(pid) FROM ({}) AS reader", holders(CLASS));
     Ok(!session.query(&query, &[]).await?.is_empty())
 }
 
 /// Terminates the process that is creating this slot, which would otherwise go on after its client has gone.
-///
-/// # Errors
-/// The session has ended.
 pub async fn end_slot_creation(session: &Session, slot: &SlotName) -> Result<(), Error> {
     let query = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots
                  WHERE slot_name = $1 AND database = current_database() AND confirmed_flush_lsn IS NULL";

@@ -124,9 +124,6 @@ impl DlqAdmin {
     }
 
     /// Returns the entries that match the filter and have an id greater than `after`, in id order.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn list(&self, filter: &Filter, after: i64) -> Result<Vec<Listed>, Error> {
         let parameters = Parameters::new(filter, &self.relay, self.charset);
         let mut all = parameters.of_filter().to_vec();
@@ -135,18 +132,12 @@ impl DlqAdmin {
     }
 
     /// Counts the entries that match the filter, ignoring its limit.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn count(&self, filter: &Filter) -> Result<i64, Error> {
         let parameters = Parameters::new(filter, &self.relay, self.charset);
         field(&self.session.query_one(&sql(COUNT), &parameters.of_filter()).await?, "count")
     }
 
     /// Unstable. Returns the identities of the entries that a fill or a backfill has written, in any state.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     #[doc(hidden)]
     pub async fn filled_identities(&self) -> Result<Vec<Identity>, Error> {
         let query = "SELECT id, timeline, commit_lsn, ordinal FROM walpost.dead_letter
@@ -170,9 +161,6 @@ impl DlqAdmin {
     }
 
     /// Returns the effect that marking the selection would have on each key.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn preview(&self, selection: &Selection) -> Result<Vec<Affected>, Error> {
         let parameters = Parameters::new(&selection.filter, &self.relay, self.charset);
         let mut all = parameters.of_filter().to_vec();
@@ -183,9 +171,6 @@ impl DlqAdmin {
 
     /// Marks entries and returns how many changed. `by` identifies the requester, and is stored after the session's
     /// role.
-    ///
-    /// # Errors
-    /// The table cannot be written.
     pub async fn mark(&self, selection: &Selection, mark: Mark, by: &str) -> Result<i64, Error> {
         let parameters = Parameters::new(&selection.filter, &self.relay, self.charset);
         let by = text::write(format!(" ({by})").as_bytes(), self.charset);
@@ -196,9 +181,6 @@ impl DlqAdmin {
     }
 
     /// Deletes the sent and dropped entries that match the filter, ignoring its limit, and returns their number.
-    ///
-    /// # Errors
-    /// The table cannot be written.
     pub async fn erase_ended(&self, filter: &Filter) -> Result<i64, Error> {
         self.change(ERASE_ENDED, &Parameters::new(filter, &self.relay, self.charset).of_filter()).await
     }

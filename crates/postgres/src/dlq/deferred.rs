@@ -25,9 +25,6 @@ pub struct WaitingRows {
 }
 
 /// Returns those rows by route, oldest first.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn waiting_rows(session: &Session, relay: &str) -> Result<Vec<WaitingRows>, Error> {
     let query = format!(
         "WITH queues AS (
@@ -56,9 +53,6 @@ fn read(row: &Row) -> Result<WaitingRows, Error> {
 
 /// Moves the rows that were deferred while a table was unlisted behind the dead letters of its backfill, whose rows are
 /// older.
-///
-/// # Errors
-/// The table cannot be written.
 pub async fn move_behind_backfill(session: &Session, relay: &str, table: &TableName) -> Result<(), Error> {
     let renumber = format!(
         "FOR old_id IN SELECT id FROM {} ORDER BY id LOOP

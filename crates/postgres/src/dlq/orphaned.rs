@@ -18,9 +18,6 @@ SELECT count(*) AS entries FROM walpost.dead_letter WHERE relay = $1 AND state I
 
 /// Returns the other relay names that have a checkpoint for this slot in the source database, the most recently updated
 /// first. The list is empty if the checkpoint table does not exist.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn names(session: &Session, relay: &str, slot: &SlotName) -> Result<Vec<String>, Error> {
     // A failed query would be in the server's log.
     if crate::admin::inspect::may_write(session, "checkpoint").await?.is_none() {
@@ -31,9 +28,6 @@ pub async fn names(session: &Session, relay: &str, slot: &SlotName) -> Result<Ve
 }
 
 /// Counts the open dead letters of the relay with this name.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn open_letters(session: &Session, relay: &str) -> Result<u64, Error> {
     let rows = or_empty(session.query(COUNT_OPEN, &[&relay]).await)?;
     let counts: Vec<i64> = rows.iter().map(|row| field(row, "entries")).collect::<Result<_, _>>()?;

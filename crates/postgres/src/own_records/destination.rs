@@ -17,9 +17,6 @@ pub struct Destination {
 }
 
 /// Returns the destination of a source, unless none is stored or the role cannot use the table.
-///
-/// # Errors
-/// The session has ended.
 pub async fn load(session: &Session, source: &str) -> Result<Option<Destination>, Error> {
     if !RelayTable::Destination.is_usable(session).await? {
         return Ok(None);

@@ -82,9 +82,6 @@ fn times_of(relation: &Relation<'_>, row: &Tuple<'_>) -> Map<String, Value> {
 
 impl Owner {
     /// Records these rows, unless the role cannot use the table.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn record(&self, session: &Session, rows: &[DroppedRow]) -> Result<(), Error> {
         if rows.is_empty() || !RelayTable::Dropped.is_usable(session).await? {
             return Ok(());
@@ -105,9 +102,6 @@ impl Owner {
     }
 
     /// Copies the records of the relay that this one replaces.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn inherit(&self, session: &Session, relay: &str) -> Result<(), Error> {
         const COPY: &str = "
             INSERT INTO walpost.dropped
@@ -122,9 +116,6 @@ impl Owner {
     }
 
     /// Returns the hashed IDs that have a record, in any table.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn recorded(&self, session: &Session) -> Result<Recorded, Error> {
         if may_read(session, "dropped").await? != Some(true) {
             return Ok(Recorded::default());
@@ -166,9 +157,6 @@ pub struct Drops {
 
 impl Drops {
     /// Returns `None` if there are no records. `time` names the column that holds a row's insert time.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn load(
         session: &Session,
         owner: &Owner,
@@ -206,9 +194,6 @@ impl Drops {
     }
 
     /// Returns the hashed IDs of the dropped rows that the table still has, among those from before a time.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn present(
         &self,
         session: &Session,
@@ -226,9 +211,6 @@ impl Drops {
 
     /// Records that a prune has removed these rows, and deletes the records of rows that were gone `keep` after their
     /// drop. Until then, a record keeps its dead letter from applying to a later row.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn removed(
         &self,
         session: &Session,
@@ -258,9 +240,6 @@ impl Drops {
     }
 
     /// Returns whether the newest record of an event ID is of an erasure, or `None` if it has no record.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn is_erased(&self, session: &Session, id: &str) -> Result<Option<bool>, Error> {
         let query = format!(
             "SELECT is_erased FROM walpost.dropped WHERE {} AND id_sha256 = {} ORDER BY dropped_at DESC LIMIT 1",

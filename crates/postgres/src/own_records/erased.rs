@@ -42,9 +42,6 @@ pub struct ErasedIds(BTreeSet<Vec<u8>>);
 
 impl ErasedIds {
     /// Reads the hashes. There are none if the role cannot read the table.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn load(session: &Session, table: &Table) -> Result<Self, Error> {
         if may_read(session, "erased").await? != Some(true) {
             return Ok(Self::default());
@@ -67,18 +64,12 @@ impl ErasedIds {
 }
 
 /// Returns whether the role may read a table in the schema `walpost`, or `None` if it does not exist.
-///
-/// # Errors
-/// The session has ended.
 pub async fn may_read(session: &Session, table: &str) -> Result<Option<bool>, Error> {
     let table = own_table(session, table, &["SELECT"]).await?;
     Ok(table.map(|table| table.is_reachable && table.is_writable))
 }
 
 /// Returns the number of erased events that the role can see.
-///
-/// # Errors
-/// The session has ended.
 pub async fn count(session: &Session) -> Result<i64, Error> {
     if may_read(session, "erased").await? != Some(true) {
         return Ok(0);
@@ -126,9 +117,6 @@ pub async fn record(
 }
 
 /// Returns the erased events that a stream from `position` sends again, with the identities that they have there.
-///
-/// # Errors
-/// The session has ended.
 pub async fn in_stream(
     session: &Session,
     relay: &str,
@@ -175,9 +163,6 @@ async fn identities(
 }
 
 /// Returns the condition that the row `o` was erased, unless the role cannot read `walpost.erased`.
-///
-/// # Errors
-/// The session has ended.
 pub async fn condition(session: &Session, table: &Table, id_column: &str) -> Result<Option<String>, Error> {
     let hashes = hashes_of(table);
     // The first test saves hashing the IDs of a table that has no erased event.
@@ -186,9 +171,6 @@ pub async fn condition(session: &Session, table: &Table, id_column: &str) -> Res
 }
 
 /// Gives the records of erasures and drops the current names of their tables, which a later restore needs.
-///
-/// # Errors
-/// The session has ended.
 pub async fn follow_renames(session: &Session) -> Result<(), Error> {
     for records in [RelayTable::Erased, RelayTable::Dropped] {
         if records.is_usable(session).await? {

@@ -53,9 +53,6 @@ pub struct Entry {
 }
 
 /// Records the start of an operation, and returns its ID.
-///
-/// # Errors
-/// The table cannot be written.
 pub async fn begin(session: &Session, start: Start<'_>) -> Result<i64, Error> {
     let texts = [start.relay, start.operation, start.subject, start.operator].map(quote_literal).join(", ");
     let note = optional(start.note);
@@ -69,9 +66,6 @@ pub async fn begin(session: &Session, start: Start<'_>) -> Result<i64, Error> {
 }
 
 /// Stores how far an operation has come. `progress` is JSON.
-///
-/// # Errors
-/// The table cannot be written.
 pub async fn update(
     session: &Session,
     id: i64,
@@ -90,9 +84,6 @@ pub async fn update(
 }
 
 /// Ends an operation whose events a [`DeleteRecorder`](deletes::DeleteRecorder) has recorded.
-///
-/// # Errors
-/// The table cannot be written.
 pub async fn end(session: &Session, id: i64, is_finished: bool) -> Result<(), Error> {
     let statements = format!(
         "{BACKGROUND_WRITE};
@@ -103,9 +94,6 @@ pub async fn end(session: &Session, id: i64, is_finished: bool) -> Result<(), Er
 }
 
 /// Adds a round of a recurring operation to its entry of this UTC day.
-///
-/// # Errors
-/// The table cannot be written.
 pub async fn add_to_today(session: &Session, start: Start<'_>, events: u64) -> Result<(), Error> {
     let query = "SELECT max(id) FROM walpost.history
                  WHERE (relay, operation, subject) = ($1, $2, $3) AND started_at >= date_trunc('day', now(), 'UTC')";
@@ -121,9 +109,6 @@ pub async fn add_to_today(session: &Session, start: Start<'_>, events: u64) -> R
 }
 
 /// Returns the newest operations that were active since a time, the newest first.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn list(session: &Session, since: Option<Timestamp>, limit: i64) -> Result<Vec<Entry>, Error> {
     let since = optional_time(since);
     let query = format!(
@@ -153,26 +138,17 @@ pub async fn with_events(
 }
 
 /// Returns the highest ID of a finished operation.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn last_finished(session: &Session) -> Result<Option<i64>, Error> {
     session.query_value("SELECT max(id) FROM walpost.history WHERE finished_at IS NOT NULL", &[]).await
 }
 
 /// Returns the progress of a relay's unfinished operation.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn progress(session: &Session, relay: &str, id: i64) -> Result<Option<String>, Error> {
     let query = "SELECT max(progress::text) FROM walpost.history WHERE (id, relay, format_version) = ($1, $2, $3)";
     session.query_value(query, &[&id, &relay, &FORMAT_VERSION]).await
 }
 
 /// Records that an unfinished operation was asked to stop.
-///
-/// # Errors
-/// The table cannot be written.
 pub async fn mark_stopped(session: &Session, id: i64) -> Result<(), Error> {
     let update = format!("UPDATE walpost.history SET subject = subject || '{STOPPED}' WHERE id = {id}");
     session.execute_batch(&format!("{BACKGROUND_WRITE}; {update}")).await
@@ -180,9 +156,6 @@ pub async fn mark_stopped(session: &Session, id: i64) -> Result<(), Error> {
 
 /// Looks for a relay's unfinished operations of one kind that have this progress. If there are any, returns how many of
 /// them were not asked to stop.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn failures(session: &Session, relay: &str, operation: &str, progress: &str) -> Result<Option<i64>, Error> {
     let query = "SELECT * FROM walpost.history
                  WHERE (relay, operation, progress) = ($1, $2, $3::text::jsonb) AND finished_at IS NULL";
@@ -194,9 +167,6 @@ pub async fn failures(session: &Session, relay: &str, operation: &str, progress:
 }
 
 /// Returns the newest entry of a relay's operation whose subject starts with this text.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn latest(session: &Session, relay: &str, operation: &str, subject: &str) -> Result<Option<Entry>, Error> {
     let query = "SELECT * FROM walpost.history WHERE (relay, operation) = ($1, $2) AND starts_with(subject, $3)
                  ORDER BY started_at DESC, id DESC LIMIT 1";
@@ -204,9 +174,6 @@ pub async fn latest(session: &Session, relay: &str, operation: &str, subject: &s
 }
 
 /// Returns the time before which a prune may have removed rows of a table. A prune's subject starts with that name.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn pruned_before(session: &Session, table: &str) -> Result<Option<Timestamp>, Error> {
     let query = "SELECT max(pruned_before) FROM walpost.history
                  WHERE starts_with(subject, $1 || ', ') AND events IS DISTINCT FROM 0";
@@ -215,9 +182,6 @@ pub async fn pruned_before(session: &Session, table: &str) -> Result<Option<Time
 }
 
 /// Like [`pruned_before`], for several tables. It leaves out those without a prune.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn pruned_tables(session: &Session, tables: &[String]) -> Result<Vec<(String, Timestamp)>, Error> {
     // The equality lets the server use a hash join. It is not enough, because a name can contain the separator.
     let query = "SELECT name, max(pruned_before) AS pruned_before FROM unnest($1::text[]) AS name

@@ -43,9 +43,6 @@ pub struct Horizon {
 }
 
 /// Takes a sample.
-///
-/// # Errors
-/// The session has ended.
 pub async fn sample(session: &Session) -> Result<Sample, Error> {
     let query = format!(
         "SELECT {} AS oldest, {} AS next, pg_current_wal_insert_lsn() AS position",
@@ -62,9 +59,6 @@ pub async fn sample(session: &Session) -> Result<Sample, Error> {
 }
 
 /// Returns the relay's horizon, unless it has none for this cluster or the role cannot use the table.
-///
-/// # Errors
-/// The session has ended.
 pub async fn load(session: &Session, relay: &str, system: SystemIdentifier) -> Result<Option<Horizon>, Error> {
     if !RelayTable::Horizon.is_usable(session).await? {
         return Ok(None);
@@ -126,9 +120,6 @@ pub struct Backlog {
 }
 
 /// Reads the backlog of a slot without decoding it. Returns `None` if the slot does not exist.
-///
-/// # Errors
-/// The session has ended.
 pub async fn backlog(session: &Session, slot: &SlotName) -> Result<Option<Backlog>, Error> {
     let query = format!(
         "SELECT coalesce(pg_current_wal_insert_lsn() - confirmed_flush_lsn, 0)::int8 AS bytes,
@@ -142,9 +133,6 @@ pub async fn backlog(session: &Session, slot: &SlotName) -> Result<Option<Backlo
 }
 
 /// Returns the 64-bit form of a recent transaction ID.
-///
-/// # Errors
-/// The session has ended.
 pub async fn widen(session: &Session, recent: u32) -> Result<i64, Error> {
     session.query_value(&format!("SELECT {}", xid::widened(&recent.to_string())), &[]).await
 }

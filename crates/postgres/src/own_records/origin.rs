@@ -39,9 +39,6 @@ const DISCARD: [(&str, &str); 5] = [
 ];
 
 /// Returns whether the relay recorded its transaction IDs in this server's history, or `None` if nothing says where.
-///
-/// # Errors
-/// The session has ended.
 pub async fn is_in_history(session: &Session, relay: &str, server: &ServerState) -> Result<Option<bool>, Error> {
     if !is_usable(session).await? {
         return Ok(None);
@@ -75,9 +72,6 @@ async fn was_rewritten(session: &Session, relay: &str, written_by: i64) -> Resul
 }
 
 /// Returns the timeline on which the relay last recorded its transaction IDs, if anything says so.
-///
-/// # Errors
-/// The session has ended.
 pub async fn timeline(session: &Session, relay: &str) -> Result<Option<Timeline>, Error> {
     if !is_usable(session).await? {
         return Ok(None);
@@ -93,9 +87,6 @@ fn timeline_of(row: &Row) -> Result<Timeline, Error> {
 ///
 /// The upgraded cluster has another system identifier and a new WAL. But it takes over the tables' files and the
 /// transaction counter, so the record still has its `xmin`, as do the outbox rows.
-///
-/// # Errors
-/// The session has ended.
 pub async fn horizon_before_upgrade(
     session: &Session,
     relay: &str,
@@ -111,9 +102,6 @@ pub async fn horizon_before_upgrade(
 }
 
 /// Returns the time since which drops and erasures are recorded: always, or since the relay's first record.
-///
-/// # Errors
-/// The session has ended.
 pub async fn first_recorded(session: &Session, relay: &str) -> Result<Option<Timestamp>, Error> {
     if !is_usable(session).await? {
         return Ok(None);
@@ -132,9 +120,6 @@ pub async fn first_recorded(session: &Session, relay: &str) -> Result<Option<Tim
 }
 
 /// Discards the relay's transaction IDs.
-///
-/// # Errors
-/// The session has ended.
 pub async fn discard(session: &Session, relay: &str) -> Result<(), Error> {
     let mut statements = vec![BACKGROUND_WRITE.to_owned()];
     for (table, statement) in DISCARD {

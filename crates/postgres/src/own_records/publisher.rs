@@ -30,9 +30,6 @@ pub struct Publisher {
 
 impl Publisher {
     /// Returns the latest record of this source, or of a relay with this name and one of these outboxes.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn previous(&self, session: &Session, outboxes: &[String]) -> Result<Option<Self>, Error> {
         let outboxes: Vec<String> = outboxes.iter().map(|outbox| quote_literal(outbox)).collect();
         let condition = format!(
@@ -45,9 +42,6 @@ impl Publisher {
     }
 
     /// Returns the latest record of a relay that has streamed this outbox, and is not running.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn stopped(session: &Session, outbox: &str) -> Result<Option<Self>, Error> {
         let active = "SELECT 'slot ' || slot_name FROM pg_replication_slots WHERE active";
         let outbox = quote_literal(outbox);
@@ -62,9 +56,6 @@ impl Publisher {
     }
 
     /// Returns the record of the instance that is reading this slot, if it has written one.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn running(&self, session: &Session) -> Result<Option<Self>, Error> {
         let readers = "SELECT 'slot ' || slot_name, active_pid FROM pg_replication_slots";
         first(session, &format!("source = {} AND (source, walsender) IN ({readers})", quote_literal(&self.source)))
@@ -120,9 +111,6 @@ pub fn slot_source(slot: &SlotName) -> String {
 }
 
 /// Returns what the relay of a source has observed under this name, if that is stored and readable.
-///
-/// # Errors
-/// The session has ended.
 pub async fn observed<T: DeserializeOwned>(session: &Session, source: &str, name: &str) -> Result<Option<T>, Error> {
     if !RelayTable::Publisher.is_usable(session).await? {
         return Ok(None);
@@ -194,9 +182,6 @@ fn other_markers(own: &str) -> String {
 }
 
 /// Returns the profiles of the other relays that have a slot.
-///
-/// # Errors
-/// The session has ended.
 pub async fn other_profiles(session: &Session, source: &str) -> Result<Vec<String>, Error> {
     const OTHERS: &str = "
         SELECT profile::text FROM walpost.publisher

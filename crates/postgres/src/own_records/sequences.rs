@@ -32,9 +32,6 @@ pub struct Behind {
 }
 
 /// Returns the sequences that are behind, among those that the role may read.
-///
-/// # Errors
-/// The session has ended.
 pub async fn behind(session: &Session) -> Result<Vec<Behind>, Error> {
     let sequences = session.query_fact(SEQUENCES, &[]).await?;
     let found = try_join_all(sequences.iter().map(|row| if_behind(session, row))).await?;
@@ -62,9 +59,6 @@ pub(crate) async fn are_owned(session: &Session) -> Result<bool, Error> {
 }
 
 /// Returns the sequence that a column owns, or that its default uses.
-///
-/// # Errors
-/// The session has ended.
 pub async fn of_column(session: &Session, table: &TableName, column: &str) -> Result<Option<String>, Error> {
     const SEQUENCE: &str = "
 SELECT min(seqrelid::regclass::text)
@@ -81,9 +75,6 @@ WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text::n
 }
 
 /// Returns whether `walpost.enqueue` has numbered an event. That needs no privilege on its table.
-///
-/// # Errors
-/// The session has ended.
 pub async fn has_event_numbers(session: &Session) -> Result<bool, Error> {
     let query = "SELECT coalesce(max(pg_relation_size(oid)) > 0, false) FROM pg_class
                  WHERE relname = 'sequence' AND relnamespace = to_regnamespace('walpost')";

@@ -58,9 +58,6 @@ pub struct Statistics {
 
 impl Statistics {
     /// Compares the relay's record with the time of the last reset. Read the outboxes' counters first.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn read(session: &Session, relay: &str) -> Result<Self, Error> {
         let reset: ServerTime = session.query_value(RESET_AT, &[]).await?;
         let reset_at = reset.0.postgres_micros();
@@ -150,9 +147,6 @@ impl Statistics {
 }
 
 /// Returns the transactions that other clients have open. Their sessions report no counts until they end.
-///
-/// # Errors
-/// The session has ended.
 pub async fn open_transactions(session: &Session) -> Result<BTreeSet<String>, Error> {
     const OPEN: &str = "
         SELECT virtualxid FROM pg_locks JOIN pg_stat_activity USING (pid)
@@ -164,9 +158,6 @@ pub async fn open_transactions(session: &Session) -> Result<BTreeSet<String>, Er
 }
 
 /// Returns how long it can take until the counters include the transactions that have ended.
-///
-/// # Errors
-/// The session has ended.
 pub async fn delay(session: &Session) -> Result<Duration, Error> {
     let seconds: f64 = session.query_value(DELAY, &[]).await?;
     Ok(Duration::try_from_secs_f64(seconds).unwrap_or_default())
@@ -188,9 +179,6 @@ async fn first_coverage(session: &Session, relay: &str) -> Result<Option<(i64, i
 }
 
 /// Returns the estimated rows of a table and its partitions. Unlike `n_tup_ins`, it excludes rolled-back inserts.
-///
-/// # Errors
-/// The session has ended.
 pub async fn live_rows(session: &Session, table: u32) -> Result<i64, Error> {
     let query =
         format!("SELECT sum(pg_stat_get_live_tuples(relid))::int8 FROM ({}) AS tables", partition_tree("$1::oid"));

@@ -65,9 +65,6 @@ pub struct Blocking {
 
 impl PolledTable {
     /// Counts the unsent rows, and lists the instances.
-    ///
-    /// # Errors
-    /// A statement failed.
     pub async fn summary(&self, session: &Session) -> Result<Summary, Error> {
         let Sql { table, name, is_ready, is_timed, may_block, is_parked, is_dead, columns, statuses, .. } = &self.sql;
         let Columns { status, attempt_count, .. } = columns;
@@ -78,35 +75,39 @@ impl PolledTable {
             true => "false".to_owned(),
             false => format!("{status} = {}", statuses.processing),
         };
-        let counts = [
-            format!("{} + {}", count(is_ready.clone()), count(format!("{is_new} AND ({is_due} OR {is_claimed})"))),
-            count(format!("{is_new} AND NOT ({is_due}) AND NOT {is_claimed}")),
-            count(format!("{is_timed} AND {attempt_count} > 0")),
-            count(format!("({may_block}) AND {is_parked}")),
-            count(format!("({may_block}) AND {is_dead}")),
-            self.sql.oldest_ready_age(self.time.as_ref()),
-        ];
-        let row = session.text_row(&format!("SELECT {}", counts.join(", "))).await?;
-        let instances = format!(
-            "SELECT instance, (SELECT count(*) FROM walpost.lease WHERE outbox = p.outbox AND owner = instance) \
-             FROM walpost.poller AS p WHERE outbox = {name} AND expires_at > now() ORDER BY 1"
+        let ready = count(is_ready.clone());
+        let due = count(format!("{is_new} AND ({is_due} OR {is_claimed})"));
+        let scheduled = count(format!("{is_new} AND NOT ({is_due}) AND NOT {is_claimed}"));
+        let retrying = count(format!("{is_timed} AND {attempt_count} > 0"));
+        let parked = count(format!("({may_block}) AND {is_parked}"));
+        let dead = count(format!("({may_block}) AND {is_dead}"));
+        let oldest_ready = self.sql.oldest_ready_age(self.time.as_ref());
+        let counts = format!(
+            "SELECT {ready} + {due} AS pending, {scheduled} AS scheduled, {retrying} AS retrying, {parked} AS parked, \
+                 {dead} AS dead, {oldest_ready} AS oldest_ready"
         );
-        let instance = |row: &TextRow| Ok((row.text(0).unwrap_or_default().to_owned(), row.number(1)?));
+        let row = session.text_row(&counts).await?;
+        let pollers = format!(
+            "SELECT instance, \
+                 (SELECT count(*) FROM walpost.lease WHERE outbox = p.outbox AND owner = instance) AS leases \
+             FROM walpost.poller AS p WHERE outbox = {name} AND expires_at > now() ORDER BY instance"
+        );
+        let mut instances = Vec::new();
+        for poller in session.text_rows(&pollers).await? {
+            instances.push((poller.string("instance")?, poller.parse("leases")?));
+        }
         Ok(Summary {
-            pending: row.number(0)?,
-            scheduled: row.number(1)?,
-            retrying: row.number(2)?,
-            parked: row.number(3)?,
-            dead: row.number(4)?,
-            oldest_ready: seconds(&row, 5),
-            instances: session.text_rows(&instances).await?.iter().map(instance).collect::<Result<_, Error>>()?,
+            pending: row.parse("pending")?,
+            scheduled: row.parse("scheduled")?,
+            retrying: row.parse("retrying")?,
+            parked: row.parse("parked")?,
+            dead: row.parse("dead")?,
+            oldest_ready: seconds(&row, "oldest_ready"),
+            instances,
         })
     }
 
     /// Counts the rows that are ready, due, claimed or waiting for a retry.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn count_pending(&self, session: &Session) -> Result<u64, Error> {
         let Sql { table, bucket, is_ready, is_timed, may_block, columns, statuses, .. } = &self.sql;
         let Columns { status, attempt_count, next_attempt_at: next, .. } = columns;
@@ -138,17 +139,11 @@ impl PolledTable {
     }
 
     /// Lists the dead, retrying and parked rows that match a filter, in ID order. The filter's topic is ignored.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn blocking(&self, session: &Session, filter: &Filter) -> Result<Vec<Blocking>, Error> {
         session.text_rows(&self.select_blocking(filter)).await?.iter().map(blocking_row).collect()
     }
 
     /// Unstable. Like [`blocking`](Self::blocking), as a [long read](long_reads) that yields to a migration.
-    ///
-    /// # Errors
-    /// The statement failed.
     #[doc(hidden)]
     pub async fn blocking_as_long_read(&self, session: &Session, filter: &Filter) -> Result<Vec<Blocking>, Error> {
         let statements = format!("{}; {}", long_reads::mark_transaction(), self.select_blocking(filter));
@@ -158,38 +153,34 @@ impl PolledTable {
 
     fn select_blocking(&self, filter: &Filter) -> String {
         let Sql { is_parked, is_timed, columns: Columns { id, attempt_count, last_error, .. }, .. } = &self.sql;
-        let labels = self.sql.texts.each_ref().map(|text| format!("left({text}, 100)"));
+        let [event_id, route, key] = self.sql.texts.each_ref().map(|text| format!("left({text}, 100)"));
         let age = self.time.as_ref().map(TimeColumn::instant).map_or("NULL".to_owned(), |time| {
             format!("CASE WHEN isfinite({time}) THEN extract(epoch FROM now() - {time}) END")
         });
         format!(
-            "SELECT {id}, CASE WHEN {is_timed} THEN 'retrying' ELSE 'waiting' END, {}, \
-             CASE WHEN NOT ({is_parked}) IS TRUE THEN {last_error} END, coalesce({attempt_count}, 0), {}, {age} {}",
+            "SELECT {id} AS walpost_id, CASE WHEN {is_timed} THEN 'retrying' ELSE 'waiting' END AS walpost_state, \
+                 {} AS walpost_cause, CASE WHEN NOT ({is_parked}) IS TRUE THEN {last_error} END AS walpost_reason, \
+                 coalesce({attempt_count}, 0) AS walpost_attempts, {event_id} AS walpost_event_id, \
+                 {route} AS walpost_route, {key} AS walpost_key, {age} AS walpost_age {}",
             self.cause(),
-            labels.join(", "),
             self.selected(filter)
         )
     }
 
     /// Counts the rows that match a filter: those that have failed, and those that are parked.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn count_blocking(&self, session: &Session, filter: &Filter) -> Result<(u64, u64), Error> {
         let statement = format!(
-            "SELECT count(*) FILTER (WHERE is_parked IS NOT TRUE), count(*) FILTER (WHERE is_parked) \
+            "SELECT count(*) FILTER (WHERE is_parked IS NOT TRUE) AS failed, \
+                 count(*) FILTER (WHERE is_parked) AS parked \
              FROM (SELECT {} AS is_parked {}) AS selected",
             self.sql.is_parked,
             self.selected(filter)
         );
         let row = session.text_row(&statement).await?;
-        Ok((row.number(0)?, row.number(1)?))
+        Ok((row.parse("failed")?, row.parse("parked")?))
     }
 
     /// Unstable. Counts the retrying rows that match a filter.
-    ///
-    /// # Errors
-    /// The statement failed.
     #[doc(hidden)]
     pub async fn count_retrying(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
         let statement = format!(
@@ -210,9 +201,6 @@ impl PolledTable {
     }
 
     /// Unstable. Marks the unsent rows `o` that meet a condition as sent, and returns their number.
-    ///
-    /// # Errors
-    /// The statement failed.
     #[doc(hidden)]
     pub async fn mark_sent(&self, session: &Session, condition: &str) -> Result<u64, Error> {
         let Sql { table, set_sent, is_open, is_dead, .. } = &self.sql;
@@ -221,9 +209,6 @@ impl PolledTable {
     }
 
     /// Unstable. Counts the rows that have failed or are parked, and the unsent rows from before a period of WAL mode.
-    ///
-    /// # Errors
-    /// The statement failed.
     #[doc(hidden)]
     pub async fn count_left(&self, session: &Session, period: Option<&Period>) -> Result<u64, Error> {
         let Sql { table, may_block, is_open, .. } = &self.sql;
@@ -235,9 +220,6 @@ impl PolledTable {
     }
 
     /// Unstable. Returns whether an instance has ever polled the table.
-    ///
-    /// # Errors
-    /// The statement failed.
     #[doc(hidden)]
     pub async fn was_polled(&self, session: &Session) -> Result<bool, Error> {
         let exists = format!("SELECT EXISTS (SELECT FROM walpost.lease WHERE outbox = {})", self.sql.name);
@@ -245,9 +227,6 @@ impl PolledTable {
     }
 
     /// Returns the name and the text of each column of a row, or nothing if no row has this ID.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn row(&self, session: &Session, id: i64) -> Result<Vec<(String, Option<String>)>, Error> {
         let names: Vec<&String> = self.shape.columns.iter().map(|column| &column.name).collect();
         let list: Vec<String> = names.iter().map(|name| quote_identifier(name)).collect();
@@ -257,18 +236,12 @@ impl PolledTable {
     }
 
     /// Makes the dead and retrying rows that match a filter ready, and returns their number.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn replay(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
         let condition = format!("{} AND ({}) IS NOT TRUE", self.is_selected(filter), self.sql.is_parked);
         self.make_ready(session, &condition).await
     }
 
     /// Makes these sent rows ready again, and returns their number.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn requeue(&self, session: &Session, ids: &[i64]) -> Result<u64, Error> {
         let Sql { columns: Columns { id, .. }, is_sent, .. } = &self.sql;
         let condition = format!("{id} = ANY ({}) AND {is_sent}", array(ids.iter().copied()));
@@ -276,17 +249,11 @@ impl PolledTable {
     }
 
     /// Deletes the rows that match a filter, and returns their number.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn drop_blocking(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
         self.drop_and_record(session, filter, &DeleteRecorder::default()).await
     }
 
     /// Unstable. Like [`drop_blocking`](Self::drop_blocking), and records the count in the same transaction.
-    ///
-    /// # Errors
-    /// The statement failed.
     #[doc(hidden)]
     pub async fn drop_and_record(
         &self,
@@ -322,9 +289,6 @@ impl PolledTable {
 
     /// Returns the clauses that select the rows of a filter.
     /// Unstable. Returns the error of the first row that waits for a retry.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     #[doc(hidden)]
     pub async fn retry_reason(&self, session: &Session) -> Result<Option<String>, Error> {
         let Sql { table, may_block, is_timed, columns: Columns { id, last_error, .. }, .. } = &self.sql;
@@ -376,20 +340,20 @@ async fn changed(sql: &Sql, session: &Session, statement: &str) -> Result<u64, E
 }
 
 fn blocking_row(row: &TextRow) -> Result<Blocking, Error> {
-    let text = |index| row.text(index).map(str::to_owned);
+    let text = |column| row.named(column).map(|text| text.map(str::to_owned));
     Ok(Blocking {
-        id: row.number(0)?,
-        state: text(1).unwrap_or_default(),
-        cause: text(2).unwrap_or_default(),
-        reason: text(3),
-        attempts: row.number(4)?,
-        event_id: text(5),
-        route: text(6),
-        key: text(7),
-        age: seconds(row, 8),
+        id: row.parse("walpost_id")?,
+        state: text("walpost_state")?.unwrap_or_default(),
+        cause: text("walpost_cause")?.unwrap_or_default(),
+        reason: text("walpost_reason")?,
+        attempts: row.parse("walpost_attempts")?,
+        event_id: text("walpost_event_id")?,
+        route: text("walpost_route")?,
+        key: text("walpost_key")?,
+        age: seconds(row, "walpost_age"),
     })
 }
 
-fn seconds(row: &TextRow, index: usize) -> Option<Duration> {
-    Duration::try_from_secs_f64(row.number::<f64>(index).ok()?.max(0.0)).ok()
+fn seconds(row: &TextRow, column: &'static str) -> Option<Duration> {
+    Duration::try_from_secs_f64(row.parse::<f64>(column).ok()?.max(0.0)).ok()
 }

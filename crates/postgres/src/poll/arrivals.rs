@@ -26,9 +26,6 @@ impl Arrivals {
     pub const WINDOW: usize = 10_000;
 
     /// Notes the rows that the table has now.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn start(session: &Session, table: &PolledTable) -> Result<Self, Error> {
         let mut arrivals = Self { sql: table.sql.clone(), seen: BTreeSet::new(), floor: None };
         arrivals.list(session, "DESC").await?;
@@ -42,17 +39,11 @@ impl Arrivals {
     }
 
     /// Returns the IDs that are new since the last call, in order.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn next_ids(&mut self, session: &Session) -> Result<Vec<i64>, Error> {
         self.list(session, "ASC").await
     }
 
     /// Reads those rows with these IDs that the query selects.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn read(&self, session: &Session, mut query: RowQuery, ids: &[i64]) -> Result<Vec<StoredRow>, Error> {
         query.conditions.extend([self.has_id(ids.iter().copied()), self.is_event()]);
         query.fetch(session).await

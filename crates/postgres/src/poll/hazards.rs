@@ -17,9 +17,6 @@ use crate::client::sql::Session;
 use crate::objects::functions::enqueue_name;
 
 /// Returns a warning for each hazard. The role must be able to read the table.
-///
-/// # Errors
-/// A statement failed.
 pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Finding>, Error> {
     let subject = format!("outbox {}", table.outbox.table);
     let tables = with_partitions(&table.outbox.table);
@@ -116,9 +113,6 @@ async fn operating_hazards(session: &Session, table: &PolledTable, subject: &str
 /// Returns a table with events, if deleting rows of this table would delete rows there through foreign keys.
 ///
 /// A table has events if it has the indexes of poll mode or is in a publication.
-///
-/// # Errors
-/// The catalog cannot be read.
 pub async fn cascade_to_events(session: &Session, table: &PolledTable) -> Result<Option<String>, Error> {
     let statement = format!(
         "WITH RECURSIVE reached (oid) AS (

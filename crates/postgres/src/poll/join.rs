@@ -44,9 +44,6 @@ pub struct Running {
 }
 
 /// Returns whether `walpost.poller` has the column for the settings.
-///
-/// # Errors
-/// The catalog cannot be read.
 pub async fn records_settings(session: &Session) -> Result<bool, Error> {
     let exists = "SELECT EXISTS (
                       SELECT FROM pg_attribute
@@ -75,9 +72,6 @@ impl SharedSettings {
     }
 
     /// Returns a running instance that one with these settings must not join.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn conflict(&self, session: &Session, table: &PolledTable) -> Result<Option<Conflict>, Error> {
         let rows = session.text_rows(&self.conflict_query(table, "true")).await?;
         Ok(rows.first().map(read_conflict))
@@ -85,9 +79,6 @@ impl SharedSettings {
 
     /// Records an instance as running with these settings, unless it conflicts with another. Call it before each lease
     /// request, because others may have started while the instance was expired.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn join(
         &self,
         session: &Session,
@@ -163,9 +154,6 @@ fn read_conflict(row: &TextRow) -> Conflict {
 }
 
 /// Returns each running instance that has recorded its profile.
-///
-/// # Errors
-/// The statement failed.
 pub async fn profiles(session: &Session, table: &PolledTable) -> Result<Vec<Running>, Error> {
     let query = format!(
         "SELECT instance, expires_at, settings->'profile' FROM walpost.poller

@@ -23,9 +23,6 @@ impl Instance {
     ///
     /// An expired lease that no other instance has taken is renewed, and keeps its token. An expired instance loses its
     /// recorded settings, so that it compares them again with those of any instance that has started meanwhile.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn lease(&self, session: &Session, table: &PolledTable, released: &[u8]) -> Result<Grant, Error> {
         let me = &self.0;
         let outbox = &table.sql.name;
@@ -42,18 +39,15 @@ impl Instance {
         );
         let mut grant = Grant::default();
         for row in session.text_rows(&statements).await? {
-            grant.share = row.number(0)?;
-            if row.text(1).is_some() {
-                grant.leases.push((row.number(1)?, row.number(2)?));
+            grant.share = row.parse("size")?;
+            if row.named("bucket")?.is_some() {
+                grant.leases.push((row.parse("bucket")?, row.parse("token")?));
             }
         }
         Ok(grant)
     }
 
     /// Gives up all leases, so that the other instances need not wait for their expiry.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn leave(&self, session: &Session, table: &PolledTable) -> Result<(), Error> {
         let (me, outbox) = (&self.0, &table.sql.name);
         let statements = format!(

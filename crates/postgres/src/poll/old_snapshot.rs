@@ -18,9 +18,6 @@ const OLD_TRANSACTIONS: u32 = 10_000;
 const OLD_SECONDS: u32 = 30;
 
 /// Returns the session, prepared transaction or slot with the oldest snapshot, if that slows the table's reads.
-///
-/// # Errors
-/// The query failed.
 pub async fn old_snapshot(session: &Session, table: &PolledTable) -> Result<Option<String>, Error> {
     let tables = with_partitions(&table.outbox.table);
     // An open transaction holds back the snapshots of all others, so it comes first among holders of equal age.

@@ -27,9 +27,10 @@ impl Committed {
     /// Describes the rows of this moment.
     pub async fn now(session: &Session, table: &PolledTable) -> Result<Self, Error> {
         let Sql { table, columns: Columns { id, .. }, .. } = &table.sql;
-        let row = session.text_row(&format!("SELECT coalesce(max({id}), 0), clock_timestamp() FROM {table}")).await?;
-        let clock = format!("timestamptz {}", quote_literal(row.text(1).unwrap_or_default()));
-        Ok(Self { last_id: row.number(0)?, clock })
+        let query = format!("SELECT coalesce(max({id}), 0) AS last_id, clock_timestamp() AS clock FROM {table}");
+        let row = session.text_row(&query).await?;
+        let clock = format!("timestamptz {}", quote_literal(&row.string("clock")?));
+        Ok(Self { last_id: row.parse("last_id")?, clock })
     }
 
     /// Returns the IDs of the first rows that a relay has yet to settle, in ascending order. A row that waits behind a
@@ -115,14 +116,15 @@ async fn first_rows(session: &Session, table: &PolledTable) -> Result<Vec<FirstR
     let sql @ Sql { version, columns: Columns { id, .. }, .. } = &table.sql;
     let query = format!(
         "SELECT first.* FROM {}, LATERAL (
-             (SELECT {id}, {version}, xmax {} LIMIT 1) UNION ALL (SELECT {id}, {version}, xmax {} LIMIT 1)) AS first",
+             (SELECT {id}, {version}, xmax {} LIMIT 1) UNION ALL (SELECT {id}, {version}, xmax {} LIMIT 1)
+         ) AS first (id, version, locker)",
         buckets(0..BUCKETS),
         sql.ready_rows(),
         sql.due_rows()
     );
     let mut rows = Vec::new();
     for row in session.text_rows(&query).await? {
-        rows.push(FirstRow { id: row.number(0)?, version: row.number(1)?, xmax: row.number(2)? });
+        rows.push(FirstRow { id: row.parse("id")?, version: row.parse("version")?, xmax: row.parse("locker")? });
     }
     Ok(rows)
 }

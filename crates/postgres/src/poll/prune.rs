@@ -68,9 +68,6 @@ impl Pruning<'_> {
     }
 
     /// Counts the rows to remove.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn count(&self) -> Result<i64, Error> {
         let count = format!("SELECT count(*) {}", self.scan());
         self.session.query_value(&count, &[]).await

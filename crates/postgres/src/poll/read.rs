@@ -89,7 +89,8 @@ impl Reader {
     /// Binds the router to the table.
     #[must_use]
     pub fn new(table: PolledTable) -> Self {
-        let (router, description) = (&table.outbox.router, &table.shape.description);
+        let router = &table.outbox.router;
+        let description = &table.shape.description;
         let wanted: Vec<&str> = router.required_columns().into_iter().chain(router.optional_columns()).collect();
         let read: Vec<_> = description.columns.iter().filter(|column| wanted.contains(&column.name.as_str())).collect();
         let columns = read.iter().map(|column| Column {
@@ -125,16 +126,13 @@ impl Reader {
 
     /// Performs a [read request](walpost_core::poll::Request::Read). `now` is the timestamp of records that get none
     /// from a column. Returns `None` if the table's columns have changed, so that the caller must create a new reader.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn read(&mut self, session: &Session, read: &Read, now: Timestamp) -> Result<Option<Vec<Rows>>, Error> {
         self.server_time = Duration::ZERO;
         self.hold_reason = None;
         if let Some(quiet_at) = self.quiet_at.take().filter(|at| at.elapsed() < FULL_READ_INTERVAL) {
             let probed = session.text_row(&statements::probe(session, &self.table.sql, read)).await?;
             self.server_time = server_time(&probed);
-            if !probed.is_true(0) {
+            if !probed.flag("has_rows")? {
                 self.quiet_at = Some(quiet_at);
                 return Ok(Some(Vec::new()));
             }
@@ -147,7 +145,8 @@ impl Reader {
             result => result?,
         };
         let count: usize = found.iter().flatten().map(|rows| rows.rows.len()).sum();
-        self.quiet_at = (count <= 1 && found.is_some()).then(Instant::now);
+        let is_quiet = count <= 1 && found.is_some();
+        self.quiet_at = if is_quiet { Some(Instant::now()) } else { None };
         Ok(found)
     }
 
@@ -163,20 +162,22 @@ impl Reader {
             let claim = |exclusion: &str| statements::claim(session, &self.table, read, exclusion);
             let claim = self.rejected.run(&self.table.sql, session, claim).await?.pop();
             self.server_time += claim.as_ref().map(server_time).unwrap_or_default();
-            match claim.filter(|claim| claim.text(0).is_some()) {
-                Some(claim) => self.claimed_rows(session, read, &claim)?,
-                None => return Ok(Some(Vec::new())),
+            match claim {
+                Some(claim) if claim.named("token")?.is_some() => self.claimed_rows(session, read, &claim)?,
+                _ => return Ok(Some(Vec::new())),
             }
         };
         // The lock comes first, because EXECUTE takes its snapshot before it waits for a migration.
         let lock = format!("LOCK TABLE {} IN ACCESS SHARE MODE", self.table.sql.table);
         let shape = session.planned(true, [], |[]| self.shape_query());
         let statements = format!("{NO_HIDDEN_ROWS}; {NO_SORT}; {lock}; {select}; {shape}");
-        let (mut partials, mut outcome, mut is_unchanged) = (Vec::new(), Ok(()), false);
+        let mut partials = Vec::new();
+        let mut outcome = Ok(());
+        let mut is_unchanged = false;
         let visit = |row: TextRow| match row.len() {
             SHAPE_FIELDS => {
-                is_unchanged = row.text(0) == Some(&self.shape);
-                self.table_oid = row.number(1).ok();
+                is_unchanged = row.named("shape").is_ok_and(|shape| shape == Some(&self.shape));
+                self.table_oid = row.parse("attrelid").ok();
                 self.server_time += server_time(&row);
             }
             _ if outcome.is_ok() => outcome = self.add(row, &mut partials, read, now),
@@ -184,8 +185,10 @@ impl Reader {
         };
         session.visit(&statements, visit).await.and(outcome)?;
         let until = Instant::now() + SCHEMA_WAIT;
-        for partial in partials.iter_mut().filter(|_| is_unchanged) {
-            self.route_pending(partial, now, until).await;
+        if is_unchanged {
+            for partial in &mut partials {
+                self.route_pending(partial, now, until).await;
+            }
         }
         // The index of timed rows has no ID order, so a part of them may lack a key's first row. Making them ready puts
         // them in order, at the cost of another write.
@@ -195,7 +198,10 @@ impl Reader {
             *rows = Rows::new(rows.bucket);
             rows.has_more = true;
         }
-        Ok(is_unchanged.then(|| partials.into_iter().map(|partial| partial.rows).collect()))
+        if !is_unchanged {
+            return Ok(None);
+        }
+        Ok(Some(partials.into_iter().map(|partial| partial.rows).collect()))
     }
 
     /// Returns why the last read ended a bucket early, if it did: a row's schema is unavailable.
@@ -259,13 +265,15 @@ impl Reader {
             partials.push(Partial { rows: Rows::new(bucket), timed: 0, unrouted: Vec::new() });
         }
         let Some(Partial { rows, timed, unrouted }) = partials.last_mut() else { return Ok(()) };
-        *timed += usize::from(row.is_true(IS_TIMED));
+        if row.is_true(IS_TIMED) {
+            *timed += 1;
+        }
         if rows.has_more {
             return Ok(());
         }
         let id: i64 = row.number(ID)?;
         let bytes: usize = (FIELDS..row.len()).filter_map(|index| row.text(index)).map(str::len).sum();
-        let routed = (!row.is_true(IS_BLOCKED)).then(|| self.route(&row, id, bytes, now));
+        let routed = if row.is_true(IS_BLOCKED) { None } else { Some(self.route(&row, id, bytes, now)) };
         let is_pending = matches!(routed, Some(Err(RouteError::Pending(_))));
         // `route_pending` replaces a pending error, or ends the bucket before its row.
         let record = routed.map(|routed| routed.map_err(RouteError::into_released));
@@ -337,7 +345,7 @@ impl Reader {
 
 /// Reads the seconds in a row's last field.
 fn server_time(row: &TextRow) -> Duration {
-    Duration::try_from_secs_f64(row.number(row.len() - 1).unwrap_or(0.0)).unwrap_or_default()
+    Duration::try_from_secs_f64(row.parse("server_seconds").unwrap_or(0.0)).unwrap_or_default()
 }
 
 /// Returns a column's part of the result of [`Reader::shape_query`].

@@ -31,9 +31,6 @@ pub struct DeleteSurplus {
 
 impl DeleteSurplus {
     /// Reads the statistics. A partitioned table has none of its own, so its surplus is zero.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn read(session: &Session, table: &PolledTable) -> Result<Self, Error> {
         let oid = oid_of(&table.outbox.table);
         let query = format!(
@@ -45,9 +42,6 @@ impl DeleteSurplus {
     }
 
     /// Returns the highest surplus without a loss. Only a row that is already sent can be deleted without an update.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn limit(self, session: &Session, polled: &PolledTable) -> Result<Self, Error> {
         let Sql { table, is_open, .. } = &polled.sql;
         let query = format!(
@@ -63,17 +57,11 @@ impl DeleteSurplus {
 }
 
 /// Returns the number of the table's file, which a `TRUNCATE` or a rewrite changes. A partitioned table has none.
-///
-/// # Errors
-/// The statement failed.
 pub async fn file_of(session: &Session, table: u32) -> Result<Option<u32>, Error> {
     session.query_value("SELECT pg_relation_filenode($1::oid)", &[&table]).await
 }
 
 /// Returns whether a trigger records the deletes of unsent rows.
-///
-/// # Errors
-/// The statement failed.
 pub async fn records_removals(session: &Session, table: &PolledTable) -> Result<bool, Error> {
     let query = format!(
         "SELECT EXISTS (
@@ -86,9 +74,6 @@ pub async fn records_removals(session: &Session, table: &PolledTable) -> Result<
 }
 
 /// Returns an error for the recorded removals that no operator has accepted.
-///
-/// # Errors
-/// The statement failed.
 pub async fn recorded_removals(session: &Session, table: &PolledTable) -> Result<Option<Finding>, Error> {
     if !RelayTable::History.is_usable(session).await? {
         return Ok(None);

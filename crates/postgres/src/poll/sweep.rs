@@ -37,33 +37,27 @@ impl PolledTable {
     ///
     /// This needs no lease, because a row that stays parked still blocks the released rows after it. A key whose first
     /// row is locked is skipped, because the next read would only park its other rows again.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn sweep(&self, session: &Session) -> Result<Sweep, Error> {
         self.sweep_except(session, &mut RejectedRows::default()).await
     }
 
     /// Unstable. Like [`sweep`](Self::sweep), but remembers the rows that cannot be released.
-    ///
-    /// # Errors
-    /// The statement failed.
     #[doc(hidden)]
     pub async fn sweep_except(&self, session: &Session, rejected: &mut RejectedRows) -> Result<Sweep, Error> {
         let mut rows = rejected.run(&self.sql, session, |exclusion| self.release(session, exclusion)).await?;
         let row = rows.pop().ok_or_else(|| Error::Unexpected { what: "a row count", value: "0".to_owned() })?;
-        let dead: u64 = row.number(1)?;
-        let parked: u64 = row.number(2)?;
-        let all: u64 = row.number(3)?;
-        let age = |index| row.number(index).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let dead: u64 = row.parse("dead")?;
+        let parked: u64 = row.parse("parked")?;
+        let all: u64 = row.parse("blocking")?;
+        let age = |column| row.parse(column).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         Ok(Sweep {
-            released: row.number(0)?,
+            released: row.parse("released")?,
             dead,
             parked,
             retrying: all - dead - parked,
-            blocked_keys: row.number(4)?,
-            oldest_ready: age(5),
-            oldest_retrying: age(6),
+            blocked_keys: row.parse("blocked_keys")?,
+            oldest_ready: age("oldest_ready"),
+            oldest_retrying: age("oldest_retrying"),
         })
     }
 
@@ -94,9 +88,11 @@ impl PolledTable {
         let statement = format!(
             "{heads},
              released AS ({change} WHERE ({is_parked}) IS TRUE AND {id} = ANY (ARRAY({releasable})) RETURNING 1)
-             SELECT (SELECT count(*) FROM released), count(*) FILTER (WHERE {is_dead}),
-                 count(*) FILTER (WHERE {is_parked}), count(*), (SELECT count(*) FROM head), {},
+             SELECT (SELECT count(*) FROM released) AS released, count(*) FILTER (WHERE {is_dead}) AS dead,
+                 count(*) FILTER (WHERE {is_parked}) AS parked, count(*) AS blocking,
+                 (SELECT count(*) FROM head) AS blocked_keys, {} AS oldest_ready,
                  extract(epoch FROM now() - min({time}) FILTER (WHERE {is_timed} AND isfinite({time})))
+                     AS oldest_retrying
              FROM {table} WHERE ({may_block}) AND NOT EXISTS (TABLE released)",
             sql.oldest_ready_age(self.time.as_ref())
         );

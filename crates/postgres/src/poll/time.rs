@@ -100,9 +100,6 @@ pub fn latest_local_time(zone: &str, clock: &str) -> String {
 /// Returns the default `TimeZone` of the database, and then those of the roles that may insert into a table.
 ///
 /// The session must be stateless, because the start-up options of other sessions hide the server's default.
-///
-/// # Errors
-/// The catalog cannot be read.
 pub async fn default_time_zones(session: &Session, table: &TableName) -> Result<Vec<String>, Error> {
     let statement = format!(
         "SELECT reset_val FROM pg_settings WHERE name = 'TimeZone';
@@ -119,9 +116,6 @@ pub async fn default_time_zones(session: &Session, table: &TableName) -> Result<
 }
 
 /// Returns whether the server's time zone database has this name.
-///
-/// # Errors
-/// The session has ended.
 pub async fn knows_time_zone(session: &Session, name: &str) -> Result<bool, Error> {
     match session.execute_batch(&format!("SELECT pg_catalog.now() AT TIME ZONE {}", quote_literal(name))).await {
         Err(error) if error.sqlstate() == Some(INVALID_PARAMETER_VALUE) => Ok(false),

@@ -54,13 +54,10 @@ impl PolledTable {
     /// Performs a [write request](walpost_core::poll::Request::Write), and returns the buckets whose lease has another
     /// token by now. Returns `None` if a trigger, a rule or a lock kept a row from being marked, because the next read would
     /// publish that row again. Repeating a write does no harm.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn write(&self, session: &Session, outcomes: &[Outcomes]) -> Result<Option<Vec<u8>>, Error> {
         match self.store(session, outcomes, false, LONG_WAIT).await {
-            Ok((written, locked)) => Ok(locked.is_empty().then_some(written.fenced)),
-            Err(Unstored::Skipped) => Ok(None),
+            Ok((written, locked)) if locked.is_empty() => Ok(Some(written.fenced)),
+            Ok(_) | Err(Unstored::Skipped) => Ok(None),
             Err(Unstored::Failed(error)) => Err(error),
         }
     }
@@ -79,7 +76,9 @@ impl PolledTable {
         if !expects_locks {
             let attempt = self.store_unlocked(session, outcomes, timeouts).await;
             let has_met_lock = attempt.as_ref().is_err_and(|error| error.sqlstate() == Some(LOCK_NOT_AVAILABLE));
-            result = (!has_met_lock).then_some(attempt);
+            if !has_met_lock {
+                result = Some(attempt);
+            }
         }
         let skips_locked = result.is_none();
         let rows = match result {
@@ -88,8 +87,8 @@ impl PolledTable {
                 session.text_rows(&self.sql.changing(session, &self.write_statement(outcomes, true), timeouts)).await?
             }
         };
-        let valid = rows.iter().map(|row| row.number(0)).collect::<Result<BTreeSet<u8>, _>>()?;
-        let marked: usize = rows.first().map_or(Ok(0), |row| row.number(1))?;
+        let valid = rows.iter().map(|row| row.parse("bucket")).collect::<Result<BTreeSet<u8>, _>>()?;
+        let marked: usize = rows.first().map_or(Ok(0), |row| row.parse("marked"))?;
         let fenced = outcomes.iter().map(|of| of.bucket).filter(|bucket| !valid.contains(bucket)).collect();
         let applied = || outcomes.iter().filter(|of| valid.contains(&of.bucket));
         let sent: Vec<ReadRow> = applied().flat_map(sent_rows).collect();
@@ -138,8 +137,14 @@ impl PolledTable {
         let (ids, versions) = arrays(rows);
         let is_unchanged = self.is_unchanged(rows, &format!("SELECT unnest({ids}), unnest({versions})"));
         let is_ours = self.is_ours(&tokens(outcomes));
-        let query = format!("SELECT {id}, {is_unchanged} FROM {table} WHERE {is_ours} AND {id} = ANY ({ids})");
-        session.text_rows(&query).await?.iter().map(|row| Ok((row.number(0)?, row.is_true(1)))).collect()
+        let query = format!(
+            "SELECT {id} AS id, {is_unchanged} AS is_unchanged FROM {table} WHERE {is_ours} AND {id} = ANY ({ids})"
+        );
+        let mut remaining = Vec::new();
+        for row in session.text_rows(&query).await? {
+            remaining.push((row.parse("id")?, row.flag("is_unchanged")?));
+        }
+        Ok(remaining)
     }
 
     /// Returns the condition that a row is one of `rows`, which `query` lists. Only rows that a
@@ -196,7 +201,7 @@ impl PolledTable {
             changes += &self.change(change, &update, outcomes, skips_locked, rows);
         }
         let marked = if outcomes.iter().all(|of| of.sent.is_empty()) { "0".to_owned() } else { self.count_marked() };
-        format!("WITH fence AS ({fence}){changes} SELECT bucket, ({marked}) FROM fence")
+        format!("WITH fence AS ({fence}){changes} SELECT bucket, ({marked}) AS marked FROM fence")
     }
 
     /// Returns the query for those of the buckets whose token is still valid.

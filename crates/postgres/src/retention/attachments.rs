@@ -50,9 +50,6 @@ pub struct Attachments {
 
 impl Attachments {
     /// Returns those that every stream includes, wherever it starts.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn of_any_stream(session: &Session) -> Result<Self, Error> {
         let is_fixed = inspect::version(session).await? >= FIXED_IN;
         Ok(Self { before: if is_fixed { i64::MAX } else { 0 }, later: Vec::new() })
@@ -81,9 +78,6 @@ impl Attachments {
     }
 
     /// Returns the partitions that the other transactions have attached, once for each ancestor.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn others(&self, session: &Session) -> Result<Vec<Attachment>, Error> {
         let query = ATTACHED_SINCE.replace("WIDENED", &xid::widened("link.xmin"));
         let mut others = Vec::new();

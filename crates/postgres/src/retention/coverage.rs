@@ -52,17 +52,11 @@ pub struct Periods<'a> {
 
 impl<'a> Periods<'a> {
     /// Returns the relay's periods, or `None` if the table is missing or the role cannot write it.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn open(session: &'a Session, relay: &'a str) -> Result<Option<Self>, Error> {
         Ok((inspect::may_write(session, "coverage").await? == Some(true)).then_some(Self { session, relay }))
     }
 
     /// Returns the stored periods.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn load(&self) -> Result<Vec<Period>, Error> {
         let period = |row: &Row| {
             Ok(Period {
@@ -79,9 +73,6 @@ impl<'a> Periods<'a> {
     }
 
     /// Begins a new period now, in place of any stored one.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn begin(&self, table: &TableName, setup: &str, awaits_start: Option<Lsn>) -> Result<(), Error> {
         let (schema, name, position) = (&table.schema, &table.table, awaits_start.map(|lsn| lsn.to_string()));
         self.session.query(BEGIN, &[&self.relay, schema, name, &FORMAT_VERSION, &setup, &position]).await?;
@@ -93,25 +84,16 @@ impl<'a> Periods<'a> {
     }
 
     /// Records that the relay has started at the position that the period awaits.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn confirm(&self, table: &TableName) -> Result<(), Error> {
         self.update(table, "awaits_start = NULL").await
     }
 
     /// Records a complete backfill, unless a break has occurred since it started.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn backfilled(&self, table: &TableName, started_at: Timestamp) -> Result<(), Error> {
         self.update(table, &format!("is_backfilled = since <= timestamptz '{}'", started_at.to_rfc3339())).await
     }
 
     /// Ends a period.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn end(&self, table: &TableName) -> Result<(), Error> {
         self.run(&format!("DELETE FROM walpost.coverage WHERE {THE_ROW}"), table).await
     }

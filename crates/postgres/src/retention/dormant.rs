@@ -25,9 +25,6 @@ pub struct Dormancy(BTreeMap<(u32, String), i64>);
 
 impl Dormancy {
     /// Returns the leaves whose range ends after their last write.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn leaves(&mut self, session: &Session, relay: &str) -> Result<BTreeSet<u32>, Error> {
         let mut dormant = BTreeSet::new();
         if !RelayTable::CoverageRange.is_usable(session).await? {

@@ -75,9 +75,6 @@ SELECT c.relfilenode AS file, c.oid::regclass::text AS name
 FROM tree JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relpersistence = 'p'";
 
 /// Returns the tables that store the rows of an outbox.
-///
-/// # Errors
-/// The session has ended.
 pub async fn leaves(session: &Session, outbox: &TableName) -> Result<Vec<Leaf>, Error> {
     Ok(leaves_of_each(session, &[outbox]).await?.pop().unwrap_or_default())
 }
@@ -112,9 +109,6 @@ fn leaf(row: &Row) -> Result<Leaf, Error> {
 
 /// Returns the `relfilenode` of each logged table that matches a `table_pattern`, or of its partitions. It takes one
 /// query, however many tables match.
-///
-/// # Errors
-/// The session has ended.
 pub async fn matching_files(session: &Session, pattern: &TableName) -> Result<Vec<(u32, String)>, Error> {
     let rows = session.query(MATCHING_FILES, &[&like_pattern(&pattern.schema), &like_pattern(&pattern.table)]).await?;
     rows.iter().map(|row| Ok((field(row, "file")?, field(row, "name")?))).collect()

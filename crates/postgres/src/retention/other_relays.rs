@@ -123,9 +123,6 @@ async fn released_xid(
 
 /// Returns the event IDs of the table's open dead letters in `walpost.dead_letter`, of any relay. Returns `None` if
 /// the role cannot read them.
-///
-/// # Errors
-/// The session has ended.
 pub async fn open_event_ids(session: &Session, table: &TableName, id: u32) -> Result<Option<Vec<String>>, Error> {
     match inspect::may_write(session, "dead_letter").await? {
         None => return Ok(Some(Vec::new())),
@@ -142,9 +139,6 @@ pub async fn open_event_ids(session: &Session, table: &TableName, id: u32) -> Re
 
 /// Returns the relays that have started a backfill of this table and not finished it, or `None` if the role cannot read
 /// them.
-///
-/// # Errors
-/// The session has ended.
 pub async fn backfilling_relays(session: &Session, table: &TableName) -> Result<Option<Vec<String>>, Error> {
     match inspect::may_write(session, "backfill").await? {
         None => return Ok(Some(Vec::new())),
@@ -156,9 +150,6 @@ pub async fn backfilling_relays(session: &Session, table: &TableName) -> Result<
 }
 
 /// Returns whether any publication includes this table, so that a relay in WAL mode could stream it.
-///
-/// # Errors
-/// The session has ended.
 pub async fn is_in_a_publication(session: &Session, table: &TableName) -> Result<bool, Error> {
     let query = format!(
         "SELECT EXISTS (SELECT FROM pg_publication AS p, LATERAL ({}) AS published
@@ -170,9 +161,6 @@ pub async fn is_in_a_publication(session: &Session, table: &TableName) -> Result
 }
 
 /// Returns whether a relay is polling this table.
-///
-/// # Errors
-/// The session has ended.
 pub async fn has_live_pollers(session: &Session, table: &TableName) -> Result<bool, Error> {
     if inspect::may_write(session, "poller").await? != Some(true) {
         return Ok(false);

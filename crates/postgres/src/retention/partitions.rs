@@ -39,9 +39,6 @@ pub struct Partition {
 }
 
 /// Returns whether walpost maintains the partitions of this table.
-///
-/// # Errors
-/// The session has ended.
 pub async fn is_maintained(session: &Session, table: &TableName) -> Result<bool, Error> {
     field(&session.query_one_prepared(IS_MAINTAINED, &[&table.schema, &table.table]).await?, 0)
 }
@@ -55,9 +52,6 @@ pub async fn add_upcoming(session: &Session, table: &TableName) -> Result<(), Er
 }
 
 /// Returns the partitions of the table with this OID that end at or before `cutoff`.
-///
-/// # Errors
-/// The session has ended.
 pub async fn expired(session: &Session, table: u32, cutoff: Timestamp) -> Result<Vec<Partition>, Error> {
     let partition = |row: &Row| {
         let time = |column| field::<ServerTime>(row, column).map(|time| time.0);

@@ -69,9 +69,6 @@ pub struct Removed(pub(crate) Results);
 
 impl Removed {
     /// Returns the next row as JSON. It is empty unless JSON was requested.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn next(&mut self) -> Result<Option<String>, Error> {
         self.0.next().await?.map(|row| field(&row, 0)).transpose()
     }
@@ -102,9 +99,6 @@ pub struct Pruner<'a> {
 
 impl<'a> Pruner<'a> {
     /// Prepares the conditions.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn new(
         session: &'a Session,
         table: &'a Table,
@@ -123,9 +117,6 @@ impl<'a> Pruner<'a> {
     }
 
     /// Counts the expired rows of the table, or of one partition.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn tally(&self, partition: Option<&Partition>) -> Result<Tally, Error> {
         let selections = match partition {
             Some(_) => vec![self.within(partition)],
@@ -166,9 +157,6 @@ impl<'a> Pruner<'a> {
     }
 
     /// Returns the rows of a partition as JSON.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn rows_of(&self, partition: &Partition) -> Result<Removed, Error> {
         let read = format!("SELECT row_to_json(o.*)::text FROM {} WHERE {}", self.target, self.within(Some(partition)));
         self.session.stream(&read, &[]).await.map(Removed)
@@ -185,9 +173,6 @@ impl<'a> Pruner<'a> {
     }
 
     /// Finds the rows to delete. The server stores the result, so no snapshot stays open during the pauses.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn find(&self) -> Result<(), Error> {
         self.find_among("true").await
     }
@@ -222,9 +207,6 @@ impl<'a> Pruner<'a> {
     }
 
     /// Commits a [deletion](Self::delete), all of whose rows must have been read.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn commit(&self) -> Result<(), Error> {
         self.session.execute_batch("COMMIT").await
     }
@@ -286,9 +268,6 @@ pub fn pruner<'a>(
 }
 
 /// Returns how many of the dead letters of these criteria have an ID that no row of the table has.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn unmatched_dead_letters(session: &Session, table: &Table, criteria: &Criteria) -> Result<i64, Error> {
     if criteria.dead_letters.is_empty() {
         return Ok(0);
@@ -303,17 +282,11 @@ pub async fn unmatched_dead_letters(session: &Session, table: &Table, criteria: 
 }
 
 /// Takes the session-level lock that excludes other prunes of the table with this OID, if it is free.
-///
-/// # Errors
-/// The session has ended.
 pub async fn try_lock(session: &Session, table: u32) -> Result<bool, Error> {
     session.query_value(&format!("SELECT pg_try_advisory_lock({PRUNE_LOCK})"), &[&table]).await
 }
 
 /// Releases that lock.
-///
-/// # Errors
-/// The session has ended.
 pub async fn unlock(session: &Session, table: u32) -> Result<(), Error> {
     session.query(&format!("SELECT pg_advisory_unlock({PRUNE_LOCK})"), &[&table]).await.map(drop)
 }

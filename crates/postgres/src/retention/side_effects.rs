@@ -24,9 +24,6 @@ pub struct SideEffects {
 
 impl SideEffects {
     /// Watches these outboxes, and those of all relays in `walpost.coverage_range`.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn watch(session: &Session, outboxes: &[TableName]) -> Result<Self, Error> {
         let mut tables = std::collections::BTreeSet::<u32>::new();
         for leaves in leaves_of_each(session, &Vec::from_iter(outboxes)).await? {

@@ -23,17 +23,11 @@ pub struct ValueSearch<'a> {
 
 impl ValueSearch<'_> {
     /// Returns the most common values that a list lacks, or none if the server refuses the read.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn unlisted(self, session: &Session, listed: &[String]) -> Result<Vec<String>, Error> {
         self.values(session, &format!("value <> ALL ({})", array(listed))).await
     }
 
     /// Like [`unlisted`](Self::unlisted), for the values that differ from a listed one only in case or padding.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn similar(self, session: &Session, listed: &[String]) -> Result<Vec<String>, Error> {
         let listed = array(listed);
         let plain = |text: &str| format!("lower(btrim({text}, E' \\t\\r\\n') COLLATE \"default\")");

@@ -38,9 +38,6 @@ pub struct Access {
 
 impl Access {
     /// Returns `None` if the database has none of the relay's tables.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn read(session: &Session) -> Result<Option<Self>, Error> {
         let row = session.query_one(ACCESS, &[&RelayTable::all_names()]).await?;
         let access = Self { owners: field(&row, "owners")?, readers: field(&row, "readers")? };
@@ -120,9 +117,6 @@ fn exposure_query() -> String {
 }
 
 /// Warns about each grant by which a role can read `walpost.dead_letter`, but not all of these outboxes.
-///
-/// # Errors
-/// The session has ended.
 pub async fn exposed_dead_letters(session: &Session, outboxes: &[TableName]) -> Result<Vec<Finding>, Error> {
     let (schemas, names) = name_arrays(outboxes);
     let mut findings = Vec::new();

@@ -121,26 +121,17 @@ impl Batch {
 
     /// Returns whether a migration waits for the [scanning](Self::may_scan) step of another session. The
     /// writers then wait for the migration.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn blocks_migration(session: &Session) -> Result<bool, Error> {
         Ok(!session.text_rows(&format!("SELECT pid {}", blocking_steps())).await?.is_empty())
     }
 
     /// Cancels the steps that [block a migration](Self::blocks_migration).
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn give_way(session: &Session) -> Result<(), Error> {
         session.visit(&format!("SELECT pg_cancel_backend(pid) {}", blocking_steps()), drop).await
     }
 
     /// Returns the process ID and the virtual ID of each transaction that holds a lock in the step's way.
     /// A prepared transaction has the process ID 0. Autovacuum, which has no user, gives way by itself.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn blockers(&self, session: &Session) -> Result<Vec<(i32, String)>, Error> {
         let Execution::Locked(table, lock) = &self.execution else { return Ok(Vec::new()) };
         let statement = format!(

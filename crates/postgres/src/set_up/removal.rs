@@ -83,9 +83,6 @@ struct Part {
 
 impl Installed {
     /// Reads the objects.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn read(session: &Session) -> Result<Self, Error> {
         let mut relations = RelayTable::all_names();
         relations.push(EVENT_NUMBERS);

@@ -13,9 +13,6 @@ use crate::client::sql::Session;
 
 /// Lists the problems that applying the plan would leave, except those that the plan reports itself. A finding of
 /// severity error means that `init` must not apply the plan.
-///
-/// # Errors
-/// The session has ended.
 pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Result<Vec<Finding>, Error> {
     let (server, _) = inspect::read_server(session).await?;
     let mut findings: Vec<Finding> =

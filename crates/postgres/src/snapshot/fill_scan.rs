@@ -172,9 +172,6 @@ impl FillTable {
     }
 
     /// Looks up the serial column.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn find_serial(&mut self, session: &Session) -> Result<Option<Serial>, Error> {
         let Some(serial) = super::reader::serial_column(session, &self.table).await? else { return Ok(None) };
         self.columns.serial = Some(serial.name);
@@ -182,9 +179,6 @@ impl FillTable {
     }
 
     /// Counts the rows of the gap. If their times select them, it also counts the other rows.
-    ///
-    /// # Errors
-    /// The session has ended, or the table cannot be read.
     pub async fn scan(&self, session: &Session) -> Result<FillScan, Error> {
         let source = if self.start.selects_by_time { self.counting_source() } else { self.source("") };
         FillScan::read(session, &self.summary(&source)).await

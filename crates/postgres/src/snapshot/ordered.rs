@@ -67,9 +67,6 @@ pub async fn validate(session: &Session, table: &Table, selection: &Selection) -
 }
 
 /// Returns whether a selected row has NULL in this column.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn has_nulls(session: &Session, table: &Table, selection: &Selection, column: &str) -> Result<bool, Error> {
     let is_null = format!("o.{} IS NULL", quote_identifier(column));
     let from = table.source_where(selection.condition.clone().into_iter().chain([is_null]));
@@ -77,9 +74,6 @@ pub async fn has_nulls(session: &Session, table: &Table, selection: &Selection, 
 }
 
 /// Returns whether two rows have the same text, or both NULL, in this column.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn has_duplicates(session: &Session, table: &Table, column: &str) -> Result<bool, Error> {
     let (from, column) = (table.source_clause(), quote_identifier(column));
     let query = format!("SELECT EXISTS (SELECT {from} GROUP BY o.{column}::text HAVING count(*) > 1)");
@@ -87,9 +81,6 @@ pub async fn has_duplicates(session: &Session, table: &Table, column: &str) -> R
 }
 
 /// Returns whether this column's collation lets different texts be equal.
-///
-/// # Errors
-/// The session has ended.
 pub async fn is_nondeterministic(session: &Session, table: &Table, column: &str) -> Result<bool, Error> {
     let query = "SELECT EXISTS (SELECT FROM pg_attribute JOIN pg_collation c ON c.oid = attcollation \
                  WHERE attrelid = $1 AND attname::text = $2 AND NOT collisdeterministic)";

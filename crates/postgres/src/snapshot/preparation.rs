@@ -7,9 +7,6 @@ use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 
 /// Returns the planner's estimate of the number of selected rows.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn estimated_rows(session: &Session, table: &Table, selection: &Selection) -> Result<Option<u64>, Error> {
     let explain = format!("EXPLAIN SELECT {}", table.source_where(selection.condition.clone()));
     let plan = session.query(&explain, &[]).await?;

@@ -88,9 +88,6 @@ pub struct StoredRows<'a> {
 
 impl StoredRows<'_> {
     /// Returns the next row. There is no timeout, because a scan may pass many rows that it does not select.
-    ///
-    /// # Errors
-    /// The connection fails.
     pub async fn next(&mut self) -> Result<Option<StoredRow>, Error> {
         let Some(session) = &self.session else { return Ok(None) };
         let Some(line) = poll_fn(|context| self.lines.as_mut().poll_next(context)).await else {
@@ -105,9 +102,6 @@ impl StoredRows<'_> {
     }
 
     /// Ends the read early, and keeps the session if few rows are left.
-    ///
-    /// # Errors
-    /// The connection fails.
     pub async fn close(mut self) -> Result<(), Error> {
         for _ in 0..MAX_SKIPPED_ROWS {
             if self.next().await?.is_none() {

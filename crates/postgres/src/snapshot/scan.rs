@@ -32,9 +32,6 @@ impl Scan {
     }
 
     /// Returns the time and the `Insert` message of the next row.
-    ///
-    /// # Errors
-    /// The connection fails.
     pub async fn next(&mut self) -> Result<Option<(Timestamp, Bytes)>, Error> {
         self.0.fill().await?;
         Ok(self.0.head.take().map(|row| (row.time, insert(self.0.id, &row.cells))))

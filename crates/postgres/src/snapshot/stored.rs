@@ -20,8 +20,32 @@ use crate::json_fields::{self, event_id};
 use crate::row_state::StateSql;
 use crate::xid;
 
-/// Sorts the rows of a table. Equal keys have no known order.
-pub type SortKey = [i64; 5];
+/// Sorts the rows of a table, by its fields in this order. Equal keys have no known order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SortKey {
+    /// The value of the query's first [`Order`], or 0. In poll mode, it is the row's ID.
+    pub primary: i64,
+    /// The value of the second one, or 0.
+    pub secondary: i64,
+    /// The number of the inserting statement within its transaction.
+    pub statement: i64,
+    /// The transaction that wrote the row.
+    pub transaction: i64,
+    /// The row's physical place in its table, or its line in an archive.
+    pub place: i64,
+}
+
+impl From<[i64; 5]> for SortKey {
+    fn from([primary, secondary, statement, transaction, place]: [i64; 5]) -> Self {
+        Self { primary, secondary, statement, transaction, place }
+    }
+}
+
+impl From<SortKey> for [i64; 5] {
+    fn from(key: SortKey) -> Self {
+        [key.primary, key.secondary, key.statement, key.transaction, key.place]
+    }
+}
 
 /// A row that was read.
 #[derive(Debug)]
@@ -98,9 +122,6 @@ impl RowQuery {
     }
 
     /// Selects only the rows that may be from a period, and those that have no time.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn restrict_to(
         &mut self,
         session: &Session,
@@ -123,26 +144,17 @@ impl RowQuery {
     }
 
     /// Returns the table's serial column, unless its sequence is cached and so has no order across sessions.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn serial_column(&self, session: &Session) -> Result<Option<String>, Error> {
         let serial = reader::serial_column(session, &self.table).await?;
         Ok(serial.filter(|serial| !serial.is_cached).map(|serial| serial.name))
     }
 
     /// Describes the transactions that wrote the selected rows.
-    ///
-    /// # Errors
-    /// The table cannot be read.
     pub async fn writers(&self, session: &Session) -> Result<Writers, Error> {
         Writers::of(session, &self.table, &self.table.source_where(self.conditions.clone())).await
     }
 
     /// Selects only the rows in which a column, or a path into one, has this text. Returns whether an index finds them.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn restrict_to_value(&mut self, session: &Session, path: &str, value: &str) -> Result<bool, Error> {
         const COLUMN: &str = "
             SELECT format_type(atttypid, NULL) AS type_name, EXISTS (
@@ -307,10 +319,16 @@ pub(super) fn parse<'a>(relation: u32, mut fields: impl Iterator<Item = Option<&
     };
     let time = number(next()).map(Timestamp::from_postgres_micros);
     let event_id = String::from_utf8_lossy(next().unwrap_or_default()).into_owned();
-    let keys: [Option<i64>; 5] = std::array::from_fn(|_| number(next()));
-    let sort_key = keys[0].map(|_| keys.map(Option::unwrap_or_default));
+    let primary = number(next());
+    let key = SortKey {
+        primary: primary.unwrap_or(0),
+        secondary: number(next()).unwrap_or(0),
+        statement: number(next()).unwrap_or(0),
+        transaction: number(next()).unwrap_or(0),
+        place: number(next()).unwrap_or(0),
+    };
+    let sort_key = if primary.is_some() { Some(key) } else { None };
     let cells = fields.map(|text| text.map_or(Cell::Null, Cell::Text)).collect();
     let insert = encoded(&Message::Insert(Insert { relation, new: Tuple { cells } }));
-    let [.., transaction, _] = keys;
-    Ok(StoredRow { in_table, time, sort_key, transaction: transaction.unwrap_or(0), event_id, insert })
+    Ok(StoredRow { in_table, time, sort_key, transaction: key.transaction, event_id, insert })
 }

@@ -65,9 +65,6 @@ FROM reached CROSS JOIN LATERAL (SELECT * FROM pg_type WHERE oid = reached.id LI
 ORDER BY t.oid";
 
 /// Returns the current description of a relation. A relation that does not exist has no columns.
-///
-/// # Errors
-/// The session has ended.
 pub async fn describe(session: &Session, relation: u32) -> Result<Description, Error> {
     let rows = session.query_fact(COLUMNS, &[&relation]).await?;
     let columns = rows.iter().map(column).collect::<Result<Vec<_>, _>>()?;

@@ -69,9 +69,6 @@ pub struct Walsender {
 
 impl Walsender {
     /// Describes a process of the session's server.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn of(session: &Session, pid: u32) -> Result<Self, Error> {
         let start: ServerTime = session.query_value("SELECT pg_postmaster_start_time()", &[]).await?;
         Ok(Self { pid: pid.cast_signed(), server_start: start.0 })
@@ -97,9 +94,6 @@ impl Reporter {
     }
 
     /// Returns `None` if the session has another server or role than the walsender, or has used all numbers.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn write(mut self, report: Report, walsender: Walsender) -> Result<Option<Self>, Error> {
         let Walsender { pid, server_start } = walsender;
         let class = FIRST_CLASS + CLASSES_PER_TURN * (self.number % TURNS);
@@ -128,9 +122,6 @@ pub struct Report {
 
 impl Report {
     /// Returns the report of the relay that reads the slot now, if it has a fresh one.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn read(session: &Session, slot: &SlotName) -> Result<Option<Self>, Error> {
         let rows = match session.query_prepared(READ, &[&slot.as_str(), &FIRST_CLASS, &CLASSES_PER_TURN, &TURNS]).await
         {

@@ -54,9 +54,6 @@ async fn create_within(session: &mut Session, sql: &str, limit: Duration) -> Res
 }
 
 /// Reads the state of the slot. Returns `None` if it does not exist.
-///
-/// # Errors
-/// The session has ended.
 pub async fn slot_state(session: &Session, slot: &SlotName) -> Result<Option<SlotState>, Error> {
     let rows = session.query_prepared(SLOT, &[&slot.as_str()]).await?;
     rows.first().map(slot_from).transpose()
@@ -79,9 +76,6 @@ fn slot_from(row: &Row) -> Result<SlotState, Error> {
 }
 
 /// Reports a slot that sends prepared transactions before they commit, if the server allows any.
-///
-/// # Errors
-/// The session has ended.
 pub async fn two_phase_finding(session: &Session, slot: &SlotName) -> Result<Option<Finding>, Error> {
     const TWO_PHASE: &str = "
         SELECT FROM pg_replication_slots s

@@ -42,9 +42,6 @@ pub async fn aborted(session: &Session, subtransactions: BTreeSet<u32>) -> Resul
 }
 
 /// Returns the position from which a new connection to the slot would decode the WAL.
-///
-/// # Errors
-/// The query failed.
 pub async fn restart_position(session: &Session, slot: &SlotName) -> Result<Option<Lsn>, Error> {
     let query = "SELECT max(restart_lsn) AS position FROM pg_replication_slots WHERE slot_name = $1::text";
     lsn(&session.query_one(query, &[&slot.as_str()]).await?, "position")

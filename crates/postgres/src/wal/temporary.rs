@@ -108,9 +108,6 @@ impl TemporarySlot {
     }
 
     /// Drops the slot now. Otherwise the server drops it shortly after the session has ended.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn close(self) -> Result<(), Error> {
         self.session.query(&format!("SELECT pg_drop_replication_slot({NAME})"), &[]).await.map(drop)
     }

@@ -160,18 +160,19 @@ impl Collector<'_> {
 /// Returns `None` unless the record has this header, with an integer.
 fn ordered_by_header(mut key: SortKey, record: &Record, name: &str) -> Option<SortKey> {
     let header = record.headers.iter().find(|header| &*header.name == name)?;
-    key[0] = str::from_utf8(header.value.as_ref()?).ok()?.trim_matches('"').parse().ok()?;
+    key.primary = str::from_utf8(header.value.as_ref()?).ok()?.trim_matches('"').parse().ok()?;
     Some(key)
 }
 
 impl Tally {
-    fn look_for_tie(&mut self, record: &Record, [first, second, statement, ..]: SortKey) {
+    fn look_for_tie(&mut self, record: &Record, sort_key: SortKey) {
         if !self.has_shared_keys {
             let key = self.keys.hasher().hash_one(&record.key);
             self.has_shared_keys = !self.keys.insert(key) || self.keys.len() > MAX_COMPARED;
         }
         if !self.may_have_ties {
-            let place = self.places.hasher().hash_one((&record.topic, &record.key, first, second, statement));
+            let SortKey { primary, secondary, statement, .. } = sort_key;
+            let place = self.places.hasher().hash_one((&record.topic, &record.key, primary, secondary, statement));
             self.may_have_ties = !self.places.insert(place) || self.places.len() > MAX_COMPARED;
         }
     }

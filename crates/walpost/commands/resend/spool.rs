@@ -108,7 +108,7 @@ impl Spool {
         self.index.sort_unstable_by_key(|(key, place)| (*key, place.start));
         let mut writer = BufWriter::with_capacity(256 << 10, &self.file);
         for (key, place) in self.index.drain(..) {
-            writer.write_all(key.map(i64::to_ne_bytes).as_flattened())?;
+            writer.write_all(<[i64; 5]>::from(key).map(i64::to_ne_bytes).as_flattened())?;
             writer.write_all(&place.len().to_ne_bytes())?;
             writer.write_all(&self.buffer[place])?;
         }
@@ -149,9 +149,9 @@ impl Sorted<'_> {
         if self.runs[run].fill_buf()?.is_empty() {
             return Ok(());
         }
-        let mut key = SortKey::default().map(i64::to_ne_bytes);
+        let mut key = [0_i64.to_ne_bytes(); 5];
         self.runs[run].read_exact(key.as_flattened_mut())?;
-        self.heads.push(Reverse((key.map(i64::from_ne_bytes), run)));
+        self.heads.push(Reverse((SortKey::from(key.map(i64::from_ne_bytes)), run)));
         Ok(())
     }
 }
@@ -237,7 +237,8 @@ mod tests {
         let mut spool = Spool::new().unwrap();
         let mut numbers: Vec<i32> = (0..200).collect();
         for &number in &numbers {
-            spool.push([0, i64::from(3 - number % 7), 0, 0, 0], &number.to_string(), &numbered(number)).unwrap();
+            let key = SortKey { secondary: i64::from(3 - number % 7), ..SortKey::default() };
+            spool.push(key, &number.to_string(), &numbered(number)).unwrap();
         }
         assert!(spool.runs.len() > 5);
         numbers.sort_by_key(|number| 3 - number % 7);

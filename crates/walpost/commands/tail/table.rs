@@ -96,7 +96,10 @@ impl Tables<'_> {
         let with_id = |error: RowError| RowError::new(format!("{} (id {:?})", error.reason, row.event_id));
         let Some(mut record) = self.selected(routed.map(|routed| routed.map_err(with_id))) else { return Ok(None) };
         // A polling relay uses the row's ID as its position.
-        let id = row.sort_key.filter(|_| self.settings.is_polling()).map_or(0, |[id, ..]| id);
+        let id = match row.sort_key {
+            Some(key) if self.settings.is_polling() => key.primary,
+            _ => 0,
+        };
         record.identity.ordinal = id.cast_unsigned();
         Ok(Some(record))
     }

@@ -97,8 +97,12 @@ impl Checkpointer {
     pub(super) async fn response(&mut self) -> Result<(), StoreFailure> {
         match self.responses.recv().await {
             Some(outcome) => outcome,
-            None if std::mem::replace(&mut self.has_exited, true) => std::future::pending().await,
-            None => Err(StoreFailure::no_writer()),
+            // Report the task's exit once, or the driver's loop would spin.
+            None if self.has_exited => std::future::pending().await,
+            None => {
+                self.has_exited = true;
+                Err(StoreFailure::no_writer())
+            }
         }
     }
 }

@@ -148,8 +148,12 @@ impl Describer {
     pub(super) async fn response(&mut self) -> Result<Response, DescribeError> {
         match self.responses.recv().await {
             Some(response) => response,
-            None if std::mem::replace(&mut self.has_exited, true) => std::future::pending().await,
-            None => Err(DescribeError::Exited),
+            // Report the task's exit once, or the driver's loop would spin.
+            None if self.has_exited => std::future::pending().await,
+            None => {
+                self.has_exited = true;
+                Err(DescribeError::Exited)
+            }
         }
     }
 }
@@ -203,7 +207,8 @@ impl Describer {
 /// Must be called within a `LocalSet`.
 #[must_use]
 pub fn describer_for(settings: &Settings, endpoint: &Endpoint, seed: u64) -> Describer {
-    let (source, retry) = (settings.source(), settings.retry());
+    let source = settings.source();
+    let retry = settings.retry();
     let catalog = CatalogReader::new(source.connection().clone(), endpoint.clone());
     let backoff = Backoff::new(retry.initial(), retry.max(), seed);
     let is_silence = |error: &PostgresError| !matches!(error, PostgresError::Server { .. });

@@ -152,7 +152,8 @@ impl DlqWriter {
                 }
             }
         });
-        let (requests, poll_at) = (VecDeque::new(), Instant::now());
+        let requests = VecDeque::new();
+        let poll_at = Instant::now();
         let stale_delay = STALE_POLL_DELAY.min(poll_interval);
         Self {
             calls,
@@ -213,10 +214,11 @@ impl DlqWriter {
         if self.is_busy || self.has_exited {
             return;
         }
-        let poll = (wants_marked && Instant::now() >= self.poll_at).then_some(Call::Poll(self.is_overtaking));
-        if let Some(call) = poll.or_else(|| self.next_call()) {
+        let is_poll_due = wants_marked && Instant::now() >= self.poll_at;
+        let call = if is_poll_due { Some(Call::Poll(self.is_overtaking)) } else { self.next_call() };
+        if let Some(call) = call {
             self.is_busy = true;
-            self.polling_since = matches!(call, Call::Poll(_)).then(Instant::now);
+            self.polling_since = if matches!(call, Call::Poll(_)) { Some(Instant::now()) } else { None };
             // If the task has exited, the closed response channel reports that.
             let _ = self.calls.try_send(call);
         }
@@ -226,7 +228,8 @@ impl DlqWriter {
     fn next_call(&mut self) -> Option<Call> {
         Some(match self.requests.pop_front()? {
             Request::SetAside(ticket, entry) => {
-                let (mut tickets, mut entries) = (vec![ticket], vec![*entry]);
+                let mut tickets = vec![ticket];
+                let mut entries = vec![*entry];
                 while entries.len() < BATCH
                     && let Some(Request::SetAside(..)) = self.requests.front()
                     && let Some(Request::SetAside(ticket, entry)) = self.requests.pop_front()

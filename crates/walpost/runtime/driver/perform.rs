@@ -63,7 +63,8 @@ impl<S: Source> Driver<'_, S> {
                     let publish = |sink| traces::publish(&mut self.recorder.tracer, sink, ticket, record);
                     if let Err(refusal) = sink.as_deref_mut().map_or(Err(Refusal::Full), publish) {
                         if let Refusal::Failed(failure) = &refusal {
-                            let (topic, identity) = (Arc::clone(&record.topic), record.identity);
+                            let topic = Arc::clone(&record.topic);
+                            let identity = record.identity;
                             let attempts = self.count_failure(ticket, failure);
                             event_log::refused((&topic, identity), failure, &(self.session.label(ticket), attempts));
                         }

@@ -55,7 +55,8 @@ impl<S: Source> Driver<'_, S> {
     }
 
     pub(super) fn apply_reports(&mut self, deliveries: &mut Vec<Delivery>) {
-        let (now, wall) = (self.clock.now(), wall_clock());
+        let now = self.clock.now();
+        let wall = wall_clock();
         let follows_records = self.recorder.tracer.is_some() || event_log::logs_published();
         for delivery in deliveries.drain(..) {
             if follows_records || !self.failed_attempts.is_empty() {
@@ -164,7 +165,9 @@ impl<S: Source> Driver<'_, S> {
                 }
             }
             Ok(dlq_writer::Response::Concluded(ids)) => {
-                ids.into_iter().for_each(|id| self.session.concluded(id));
+                for id in ids {
+                    self.session.concluded(id);
+                }
             }
             Ok(dlq_writer::Response::Inventory(inventory)) => self.session.inventoried(inventory),
             Ok(dlq_writer::Response::Unparked(keys)) => self.session.unparked(keys),
@@ -181,7 +184,8 @@ impl<S: Source> Driver<'_, S> {
         let has_found = !marked.is_empty();
         self.conclusion_log.expect(&marked);
         self.session.replay(marked);
-        match self.dlq_writer.as_mut().filter(|_| has_found) {
+        match &mut self.dlq_writer {
+            _ if !has_found => {}
             // The session still wants entries, so it already knew all that the poll returned. Back off.
             Some(writer) if self.session.wants_marked() => writer.on_stale_poll(),
             Some(writer) => writer.on_fresh_poll(),

@@ -96,7 +96,8 @@ impl Reporter {
     pub(super) fn delivered(&mut self, delivery: &Delivery, row: Option<&Row>, now: Timestamp) {
         let record = row.and_then(|row| row.record.as_ref()?.as_ref().ok());
         let written = record.and_then(|record| Timestamp::from_unix_micros(record.timestamp_ms.checked_mul(1000)?));
-        let written = written.filter(|_| row.is_some_and(|row| !row.is_scheduled));
+        // A scheduled row's time says nothing about the relay's latency.
+        let written = if row.is_some_and(|row| row.is_scheduled) { None } else { written };
         let event = || row.map(|row| (row.label(), row.attempts.saturating_add(1))).unwrap_or_default();
         if let Some(tracer) = &mut self.recorder.tracer {
             tracer.finish(delivery, (written, now), || event().0);
@@ -104,7 +105,9 @@ impl Reporter {
         let Err(failure) = &delivery.outcome else {
             event_log::published(event);
             events::delivered(self.recorder.status().clock().now());
-            written.into_iter().for_each(|written| self.recorder.latency(written, now));
+            if let Some(written) = written {
+                self.recorder.latency(written, now);
+            }
             return self.recorder.delivered();
         };
         self.recorder.report_failed(failure);
@@ -121,7 +124,9 @@ impl Reporter {
 
     pub(super) fn reset(&mut self, outcome: &Result<(), Failure>) {
         self.recorder.reset(outcome.is_ok());
-        outcome.as_ref().err().into_iter().for_each(events::reset_failed);
+        if let Err(failure) = outcome {
+            events::reset_failed(failure);
+        }
         self.delivery_logged_at = None;
     }
 
@@ -217,11 +222,12 @@ impl Reporter {
 
     /// Returns when the shared status must be updated, if it is out of date.
     pub(super) fn deadline(&self) -> Option<Moment> {
-        self.next_copy_at.filter(|_| !self.is_copied)
+        if self.is_copied { None } else { self.next_copy_at }
     }
 
     fn leased(&mut self, leases: usize) {
-        if std::mem::replace(&mut self.leases, leases) != leases {
+        if leases != self.leases {
+            self.leases = leases;
             tracing::info!(code = "leases_changed", leases, "this instance now holds {leases} of the 16 buckets");
         }
         // An instance without leases reads nothing, so no read would clear the failure.
@@ -233,7 +239,9 @@ impl Reporter {
 
     fn lost_values(&mut self, lossy: &[Arc<str>], now: Moment) {
         let mut values: LossyValues = BTreeMap::new();
-        lossy.iter().for_each(|column| *values.entry((self.table.clone(), column.clone())).or_default() += 1);
+        for column in lossy {
+            *values.entry((self.table.clone(), column.clone())).or_default() += 1;
+        }
         self.recorder.status().add_lossy_values(lossy.len() as u64);
         self.loss_log.record(values, now);
     }
@@ -267,7 +275,9 @@ impl Reporter {
             }
             self.report.parked_rows += parked.len() as u64;
             for failed in failed {
-                self.report.dead_rows += u64::from(failed.retry_after.is_none());
+                if failed.retry_after.is_none() {
+                    self.report.dead_rows += 1;
+                }
                 self.failed_rows += 1;
                 if self.failed_rows > FAILED_ROW_LOG_LIMIT && !self.failed_rows.is_multiple_of(FAILED_ROW_LOG_LIMIT) {
                     continue;

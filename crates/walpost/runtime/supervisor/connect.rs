@@ -157,8 +157,7 @@ impl Supervisor {
 
     /// Makes the session treat the erased events after its position as settled, because their dead letters are gone.
     async fn skip_erased(&self, point: &ResumePoint, start: &mut session::Start) -> Result<(), AttemptEnd> {
-        let erased = erased::in_stream(&point.sql, self.settings.name(), &point.server, start.position);
-        let mut settled = erased.await?;
+        let mut settled = erased::in_stream(&point.sql, self.settings.name(), &point.server, start.position).await?;
         // A failing key can keep the checkpoint before another key's dead letter until long after that is dropped.
         if self.settings.destination().is_some() && self.session_settings.poison.needs_store() {
             let dropped = erased::dropped_in_stream(&point.sql, self.settings.name(), &point.server, start.position);

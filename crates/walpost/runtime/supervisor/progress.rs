@@ -63,12 +63,17 @@ impl fmt::Display for Unfinished {
         let Self { unsettled, unsaved, is_mid_transaction } = *self;
         let rows = |count: u64| if count == 1 { "1 row".to_owned() } else { format!("{count} rows") };
         let unsettled = u64::try_from(unsettled).unwrap_or(u64::MAX);
-        let parts = [
-            (unsettled > 0).then(|| format!("{} neither delivered nor dead-lettered", rows(unsettled))),
-            is_mid_transaction.then(|| "a partly settled transaction".to_owned()),
-            (unsaved > 0).then(|| format!("{} delivered or dead-lettered after the last checkpoint", rows(unsaved))),
-        ];
-        f.write_str(&parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
+        let mut parts = Vec::new();
+        if unsettled > 0 {
+            parts.push(format!("{} neither delivered nor dead-lettered", rows(unsettled)));
+        }
+        if is_mid_transaction {
+            parts.push("a partly settled transaction".to_owned());
+        }
+        if unsaved > 0 {
+            parts.push(format!("{} delivered or dead-lettered after the last checkpoint", rows(unsaved)));
+        }
+        f.write_str(&parts.join(", "))
     }
 }
 

@@ -41,9 +41,10 @@ impl<P: Copy + Ord> Dispatcher<P> {
             return;
         }
         let has_attempts_left = self.count_attempt(ticket, &failure, true, now);
-        match self.disposition(ticket, &failure).filter(|_| !has_attempts_left) {
-            Some(disposition) => self.apply_disposition(ticket, disposition, &failure, now),
-            None => drop(self.failing.insert(ticket, failure)),
+        if !has_attempts_left && let Some(disposition) = self.disposition(ticket, &failure) {
+            self.apply_disposition(ticket, disposition, &failure, now);
+        } else {
+            self.failing.insert(ticket, failure);
         }
     }
 

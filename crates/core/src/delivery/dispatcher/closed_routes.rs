@@ -92,7 +92,10 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
         let item = self.ledger.item(ticket)?;
         let may_defer = item.replay_id().map_or(self.dlq.deferral.is_configured, |id| self.dlq.may_defer(id));
-        self.closed_topics.get(&item.made.as_ref().ok()?.topic).filter(|_| may_defer)
+        if !may_defer {
+            return None;
+        }
+        self.closed_topics.get(&item.made.as_ref().ok()?.topic)
     }
 
     /// Ends a waiting replay, whose dead letter stays open.

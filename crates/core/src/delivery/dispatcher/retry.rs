@@ -208,14 +208,10 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let policy = &self.dlq.policy;
         match (failure.class, &self.ledger.item(ticket)?.origin) {
             (Class::Row | Class::Route, Origin::Letter(id)) => Some(Disposition::FailReplay(*id)),
-            (Class::Row, Origin::Log(_)) => {
-                let is_stop = policy.on_bad_row == OnBadRow::Stop;
-                (!is_stop).then(|| Disposition::DeadLetter(Cause::Row(failure.reason.clone())))
-            }
-            (Class::Route, Origin::Log(_)) => {
-                let is_hold = policy.on_closed_route == OnClosedRoute::Hold;
-                (!is_hold).then(|| Disposition::DeadLetter(Cause::Route(failure.reason.clone())))
-            }
+            (Class::Row, Origin::Log(_)) if policy.on_bad_row == OnBadRow::Stop => None,
+            (Class::Row, Origin::Log(_)) => Some(Disposition::DeadLetter(Cause::Row(failure.reason.clone()))),
+            (Class::Route, Origin::Log(_)) if policy.on_closed_route == OnClosedRoute::Hold => None,
+            (Class::Route, Origin::Log(_)) => Some(Disposition::DeadLetter(Cause::Route(failure.reason.clone()))),
             (Class::Sink | Class::Withdrawn | Class::Configuration, _) => None,
         }
     }

@@ -31,7 +31,10 @@ impl DlqTracker {
     pub(crate) fn take_emptied_keys(&mut self, small_dlq: u64) -> Option<Vec<ParkingKey>> {
         let mut keys = std::mem::take(&mut self.emptied_keys);
         keys.retain(|key| self.is_emptied(key));
-        (!self.needs_whole_inventory && self.open.count > small_dlq).then_some(keys)
+        if self.needs_whole_inventory || self.open.count <= small_dlq {
+            return None;
+        }
+        Some(keys)
     }
 
     /// Handles the store's confirmation that those keys are empty. A key that has parked a row since stays parked.

@@ -87,7 +87,9 @@ impl OpenEntries {
 
     pub(super) fn add(&mut self, footprint: &Footprint, ticket: Ticket, place: Place) {
         self.count += 1;
-        self.roots += u64::from(footprint.is_root);
+        if footprint.is_root {
+            self.roots += 1;
+        }
         self.parked_bytes += footprint.parked_bytes;
         if let Some(ParkingKey { table, route, key }) = &footprint.key {
             let keys = self.keys.entry(table.clone()).or_default();
@@ -113,7 +115,9 @@ impl OpenEntries {
 
     /// Updates the counts after a failed replay, which turns a parked dead letter into a root.
     pub(super) fn on_replay_failed(&mut self, footprint: &Footprint) {
-        self.roots += u64::from(!footprint.is_root);
+        if !footprint.is_root {
+            self.roots += 1;
+        }
         self.parked_bytes = self.parked_bytes.saturating_sub(footprint.parked_bytes);
         self.cancel_unparking(footprint);
     }
@@ -127,7 +131,9 @@ impl OpenEntries {
     /// Uncounts a dead letter. Returns whether its key now appears to have none left.
     pub(super) fn remove(&mut self, footprint: &Footprint) -> bool {
         self.count = self.count.saturating_sub(1);
-        self.roots = self.roots.saturating_sub(u64::from(footprint.is_root));
+        if footprint.is_root {
+            self.roots = self.roots.saturating_sub(1);
+        }
         self.parked_bytes = self.parked_bytes.saturating_sub(footprint.parked_bytes);
         let Some(key) = &footprint.key else { return false };
         match self.key_entries_mut(key) {

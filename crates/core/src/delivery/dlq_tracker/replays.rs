@@ -76,7 +76,7 @@ impl DlqTracker {
             return self.pause_key(dead_letter.parking_key.clone());
         }
         let is_root = self.became_roots.contains(&id) || dead_letter.cause.is_root();
-        let key = dead_letter.parking_key.clone().filter(|_| !(is_root && self.skips_roots()));
+        let key = if is_root && self.skips_roots() { None } else { dead_letter.parking_key.clone() };
         let parked_bytes = if is_root { 0 } else { dead_letter.parked_bytes() };
         if request != Request::Drop
             && !self.is_transactional

@@ -74,8 +74,8 @@ impl DlqTracker {
         let relation = row.head.relation_id();
         // Logical messages have no relation. A reference could not be read back under the former name.
         let can_follow = relation != 0 && self.policy.keep == Keep::Row;
-        let names = self.table_names.get(&relation).filter(|_| can_follow).into_iter().flatten();
-        names.filter(|name| **name != row.head.table && self.fields.may_be_former_name(name, row))
+        let names = if can_follow { self.table_names.get(&relation) } else { None };
+        names.into_iter().flatten().filter(|name| **name != row.head.table && self.fields.may_be_former_name(name, row))
     }
 
     /// Like [`Ledger::first_undecided`], among the rows with the parking key of the row `end`.
@@ -85,22 +85,34 @@ impl DlqTracker {
         from: Option<Ticket>,
         end: Ticket,
     ) -> Option<Ticket> {
-        let row_of = |ticket| match &ledger.item(ticket)?.origin {
-            Origin::Log(row) => Some(row),
-            Origin::Letter(_) => None,
-        };
-        let last = row_of(end)?;
+        let last = wal_row(ledger, end)?;
         let (key, route) = self.fields.key_texts(last)?;
-        let is_same_table = |row: &WalRow| {
-            let relation = row.head.relation_id();
-            row.head.table == last.head.table || (relation != 0 && relation == last.head.relation_id())
-        };
-        let is_ordered = |(other_key, other_route): KeyTexts| {
-            other_key == key && self.fields.keeps_order(last, route.as_deref(), other_route.as_deref())
-        };
-        let has_same_key = |row: &WalRow| is_same_table(row) && self.fields.key_texts(row).is_some_and(is_ordered);
-        let next = |Ticket(number): &Ticket| ledger.first_undecided(Some(Ticket(number + 1)), end);
-        let mut undecided = std::iter::successors(ledger.first_undecided(from, end), next);
-        undecided.find(|ticket| row_of(*ticket).is_some_and(has_same_key))
+        let mut undecided = ledger.first_undecided(from, end);
+        while let Some(ticket) = undecided {
+            if let Some(row) = wal_row(ledger, ticket)
+                && is_same_table(row, last)
+                && let Some((other_key, other_route)) = self.fields.key_texts(row)
+                && other_key == key
+                && self.fields.keeps_order(last, route.as_deref(), other_route.as_deref())
+            {
+                return Some(ticket);
+            }
+            undecided = ledger.first_undecided(Some(Ticket(ticket.0 + 1)), end);
+        }
+        None
     }
+}
+
+/// Returns a ticket's row, unless it is a replay.
+fn wal_row(ledger: &Ledger<impl Copy + Ord>, ticket: Ticket) -> Option<&WalRow> {
+    match &ledger.item(ticket)?.origin {
+        Origin::Log(row) => Some(row),
+        Origin::Letter(_) => None,
+    }
+}
+
+/// A renamed table keeps its relation ID. Logical messages have the ID 0, so only their names count.
+fn is_same_table(row: &WalRow, other: &WalRow) -> bool {
+    let relation = row.head.relation_id();
+    row.head.table == other.head.table || (relation != 0 && relation == other.head.relation_id())
 }

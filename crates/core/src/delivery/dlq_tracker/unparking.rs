@@ -79,11 +79,11 @@ impl DlqTracker {
     /// Stops all rows from waiting for their keys to be unparked.
     pub(crate) fn cancel_all_unparking(&mut self) {
         self.deferral.adopted.clear();
-        self.open
-            .keys
-            .values_mut()
-            .flat_map(|keys| keys.values_mut())
-            .for_each(|entries| entries.unparking_until = None);
+        for keys in self.open.keys.values_mut() {
+            for entries in keys.values_mut() {
+                entries.unparking_until = None;
+            }
+        }
     }
 }
 

@@ -121,7 +121,8 @@ fn type_of(name: &str, outbox: &Outbox) -> u32 {
 
 fn relation<'a>(outbox: &'a Outbox, columns: impl IntoIterator<Item = (&'a str, u32)>) -> Relation<'a> {
     let columns = columns.into_iter().map(|(name, type_id)| Column { flags: 0, name, type_id, type_modifier: -1 });
-    let (namespace, name) = (&outbox.table.schema, &outbox.table.table);
+    let namespace = &outbox.table.schema;
+    let name = &outbox.table.table;
     Relation { id: 0, namespace, name, replica_identity: b'n', columns: columns.collect() }
 }
 

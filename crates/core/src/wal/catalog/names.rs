@@ -136,7 +136,10 @@ impl Catalog {
     /// lookup or a description.
     pub(crate) fn check_name(&mut self, relation: u32, xid: u32, commit_lsn: Lsn) -> bool {
         let names = &mut self.current_names;
-        let Some(watched) = names.watched.get(&relation).filter(|_| xid != NO_TRANSACTION) else { return true };
+        if xid == NO_TRANSACTION {
+            return true;
+        }
+        let Some(watched) = names.watched.get(&relation) else { return true };
         let is_valid = match &names.validity {
             Validity::Unknown => false,
             Validity::Within(snapshot) => watched.is_looked_up && snapshot.includes(xid, commit_lsn),
@@ -188,7 +191,8 @@ impl Catalog {
                 self.relations.remove(&relation);
                 self.undescribed = Some(Undescribed { index, shape, is_requested: false });
             }
-            _ if !may_be_stale => watched.schema_xmin = schema.filter(|_| !is_outbox).map(|schema| schema.xmin),
+            _ if !may_be_stale && is_outbox => watched.schema_xmin = None,
+            _ if !may_be_stale => watched.schema_xmin = schema.map(|schema| schema.xmin),
             _ if !is_outbox => names.renames.push_back(Rename::Untraceable { before }),
             (Some(now), _) => names.renames.push_back(Rename::Unconfigured { before, now }),
             // The rows of a dropped outbox keep its last name.

@@ -51,7 +51,9 @@ impl Session {
             DlqCommand::Conclude(id, conclusion) => (Action::Conclude(id, conclusion), Record::OVERHEAD),
             DlqCommand::TakeInventory => return Some(Action::TakeInventory),
         };
-        self.sink_transaction.iter_mut().for_each(|transaction| transaction.add(weight, now));
+        if let Some(transaction) = &mut self.sink_transaction {
+            transaction.add(weight, now);
+        }
         Some(action)
     }
 
@@ -86,11 +88,11 @@ impl Session {
         if !self.can_commit(transaction) || self.is_past_deadline(now) {
             return None;
         }
-        let grows = self.dispatcher.has_more() && self.may_publish(now);
-        match transaction.is_empty() {
-            true => Some(urgency),
-            false => (!grows).then_some(Urgency::InAnyCase),
+        if transaction.is_empty() {
+            return Some(urgency);
         }
+        let grows = self.dispatcher.has_more() && self.may_publish(now);
+        if grows { None } else { Some(Urgency::InAnyCase) }
     }
 
     pub(super) fn can_commit(&self, transaction: &SinkTransaction) -> bool {
@@ -105,9 +107,11 @@ impl Session {
         let Self { sink_transaction: Some(transaction), dispatcher, feedback, decoder, .. } = self else { return };
         let is_open = !transaction.is_empty() && !feedback.is_saving();
         let blocker = dispatcher.blocker().or(decoder.schema_hold());
-        let Some(failure) = blocker.filter(|_| is_open && !dispatcher.ledger.is_between_transactions()) else {
+        // Between source transactions, a commit ends the Kafka transaction, so the hold blocks no consumer.
+        if !is_open || dispatcher.ledger.is_between_transactions() {
             return transaction.release_hold();
-        };
+        }
+        let Some(failure) = blocker else { return transaction.release_hold() };
         transaction.hold(now);
         if transaction.hold_ends_at().is_some_and(|end| now >= end) {
             let failure = failure.clone();
@@ -117,7 +121,9 @@ impl Session {
 
     /// Returns the row and the failure if this delivery report must abort the Kafka transaction.
     pub(super) fn transactional_failure(&self, delivery: &Delivery) -> Option<(Option<Identity>, Failure)> {
-        self.sink_transaction.as_ref().filter(|_| self.dispatcher.ledger.is_in_flight(delivery.ticket))?;
+        if self.sink_transaction.is_none() || !self.dispatcher.ledger.is_in_flight(delivery.ticket) {
+            return None;
+        }
         let failure = delivery.outcome.as_ref().err()?.clone();
         Some((self.dispatcher.record(delivery.ticket).map(|record| record.identity), failure))
     }

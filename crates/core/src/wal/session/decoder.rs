@@ -158,7 +158,9 @@ impl Decoder {
 
     /// Finishes the divergence check if `position`, up to which the server has sent all commits, has reached the start.
     fn reach(&mut self, position: Lsn) -> Result<(), Diverged> {
-        if let Some(check) = self.divergence_check.filter(|_| position >= self.start) {
+        if let Some(check) = self.divergence_check
+            && position >= self.start
+        {
             check.result()?;
             self.divergence_check = None;
         }
@@ -312,7 +314,9 @@ impl Decoder {
         if open.is_skipped {
             self.open = None;
             self.counters.skipped_transactions += 1;
-            self.divergence_check.iter_mut().for_each(|check| check.on_commit(commit.commit_time));
+            if let Some(check) = &mut self.divergence_check {
+                check.on_commit(commit.commit_time);
+            }
             return Ok(());
         }
         if commit.end_lsn <= commit.commit_lsn || commit.end_lsn < self.complete {
@@ -342,7 +346,11 @@ impl Decoder {
             return Ok(None);
         }
         let item = self.item_of(insert, frame);
-        if let Some(open) = self.open.as_mut().filter(|_| item.is_ok() && self.schema_wait.is_none()) {
+        // A row that waits for its schema is applied again, and must get the same ordinal then.
+        if item.is_ok()
+            && self.schema_wait.is_none()
+            && let Some(open) = &mut self.open
+        {
             open.ordinal += 1;
         }
         item
@@ -372,9 +380,12 @@ impl Decoder {
         let is_settled = self.was_settled(identity, frame);
         let lookup = self.catalog.outbox_of(insert.relation).ok_or(ProtocolError::UnknownRelation(insert.relation))?;
         let Lookup::Outbox { outbox, binding, head } = lookup else {
-            let Some(head) = self.catalog.unlisted.layout(insert.relation).filter(|_| !open.is_skipped && !is_settled)
-            else {
-                self.counters.other_inserts += u64::from(!open.is_skipped);
+            if open.is_skipped {
+                return Ok(None);
+            }
+            let unlisted = if is_settled { None } else { self.catalog.unlisted.layout(insert.relation) };
+            let Some(head) = unlisted else {
+                self.counters.other_inserts += 1;
                 return Ok(None);
             };
             self.counters.events += 1;
@@ -383,7 +394,9 @@ impl Decoder {
             return Ok(Some(Item { identity, made, origin: Origin::Log(row) }));
         };
         if open.is_skipped {
-            self.divergence_check.iter_mut().for_each(|check| check.on_row(open.commit_time));
+            if let Some(check) = &mut self.divergence_check {
+                check.on_row(open.commit_time);
+            }
             return Ok(None);
         }
         if is_settled {
@@ -394,7 +407,9 @@ impl Decoder {
         let made = match outbox.router.try_route(binding, &event) {
             Ok(Routed::Record(record)) => {
                 self.traffic.count(&outbox.table, &record);
-                self.early_rows += u64::from(binding.is_scheduled(&event));
+                if binding.is_scheduled(&event) {
+                    self.early_rows += 1;
+                }
                 for column in binding.checks.lossy_columns(event.cells, event.frame) {
                     *self.lossy_values.entry((outbox.table.clone(), Arc::clone(column))).or_default() += 1;
                 }
@@ -425,7 +440,9 @@ impl Decoder {
         let identity = Identity { timeline: self.timeline, commit_lsn: open.commit_lsn, ordinal: open.ordinal };
         let mut item = None;
         if open.is_skipped {
-            self.divergence_check.iter_mut().for_each(|check| check.on_row(open.commit_time));
+            if let Some(check) = &mut self.divergence_check {
+                check.on_row(open.commit_time);
+            }
         } else if self.was_settled(identity, frame) {
             self.counters.skipped_rows += 1;
         } else if let Some((made, row)) =
@@ -437,12 +454,16 @@ impl Decoder {
                 made => {
                     let made = made.map_err(RouteError::into_released);
                     self.count_event(identity, made.as_ref().err(), &row)?;
-                    made.iter().for_each(|record| self.traffic.count(&row.head.table, record));
+                    if let Ok(record) = &made {
+                        self.traffic.count(&row.head.table, record);
+                    }
                     item = Some(Item { identity, made, origin: Origin::Log(row) });
                 }
             }
         }
-        self.open.iter_mut().for_each(|open| open.ordinal += 1);
+        if let Some(open) = &mut self.open {
+            open.ordinal += 1;
+        }
         Ok(item)
     }
 
@@ -496,7 +517,8 @@ impl Decoder {
         match outbox.router.on_update() {
             InvalidOperation::Fatal => Err(SessionError::Updated(outbox.table.clone())),
             behavior @ (InvalidOperation::Warn | InvalidOperation::Error) => {
-                if !std::mem::replace(&mut open.has_reported_update, true) {
+                if !open.has_reported_update {
+                    open.has_reported_update = true;
                     self.notices.push_back(Notice::Updated(outbox.table.clone(), behavior));
                 }
                 Ok(())
@@ -514,7 +536,8 @@ impl Decoder {
             Lookup::Other => self.counters.other_changes += 1,
             Lookup::Outbox { outbox, .. } => {
                 *counter(&mut self.counters) += 1;
-                if !std::mem::replace(&mut self.has_reported_removal, true) {
+                if !self.has_reported_removal {
+                    self.has_reported_removal = true;
                     self.notices.push_back(Notice::Removed(outbox.table.clone()));
                 }
             }

@@ -64,9 +64,11 @@ impl DivergenceCheck {
 
     /// Returns the result. Call this once the stream has reached the start position.
     pub(super) fn result(&self) -> Result<(), Diverged> {
-        match self.first_newer.filter(|_| self.is_last_newer) {
-            Some(first) => Err(Diverged { position: self.position, settled: self.settled, first }),
-            None => Ok(()),
+        match self.first_newer {
+            Some(first) if self.is_last_newer => {
+                Err(Diverged { position: self.position, settled: self.settled, first })
+            }
+            _ => Ok(()),
         }
     }
 }

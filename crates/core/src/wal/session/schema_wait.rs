@@ -78,9 +78,22 @@ impl Session {
         }
     }
 
+    /// Returns when to route the row that waits for its schema again. An ending session leaves it to the next.
+    pub(super) fn schema_retry_at(&self) -> Option<Moment> {
+        if !self.is_reading() {
+            return None;
+        }
+        self.decoder.schema_wait.as_ref()?.retry_at()
+    }
+
     /// Returns why the stream or the replays are held for a schema, if they are.
     pub(super) fn schema_hold(&self) -> Option<&Failure> {
-        let replays = self.replay_wait.as_ref().filter(|_| !self.dispatcher.dlq.unrouted.is_empty());
-        self.decoder.schema_hold().or_else(|| replays?.hold())
+        if let Some(failure) = self.decoder.schema_hold() {
+            return Some(failure);
+        }
+        if self.dispatcher.dlq.unrouted.is_empty() {
+            return None;
+        }
+        self.replay_wait.as_ref()?.hold()
     }
 }

@@ -33,7 +33,9 @@ impl Session {
 
     /// Abandons the Kafka transaction and ends the session immediately. In-flight records are aborted with it.
     pub(super) fn abort(&mut self, identity: Option<Identity>, failure: Failure, now: Moment) {
-        self.sink_transaction.iter_mut().for_each(SinkTransaction::mark_broken);
+        if let Some(transaction) = &mut self.sink_transaction {
+            transaction.mark_broken();
+        }
         self.end(Cause::Aborted(identity, failure), now);
         if let Phase::Ending { deadline, .. } = &mut self.phase {
             *deadline = now;
@@ -51,7 +53,9 @@ impl Session {
     /// Handles a sink that accepts nothing more in this transaction. If an earlier record's failure is the cause, waits
     /// for that record's report, because the next session needs it for the bisection.
     pub(super) fn fail_transaction(&mut self, failure: Failure, now: Moment) {
-        self.sink_transaction.iter_mut().for_each(|transaction| transaction.fail(failure.clone()));
+        if let Some(transaction) = &mut self.sink_transaction {
+            transaction.fail(failure.clone());
+        }
         if failure.class != Class::Withdrawn {
             return self.abort(None, failure, now);
         }
@@ -60,12 +64,10 @@ impl Session {
 
     /// Aborts a failed Kafka transaction once no record is in flight.
     pub(super) fn abort_failed_transaction(&mut self, now: Moment) {
-        let failure = self
-            .sink_transaction
-            .as_ref()
-            .and_then(SinkTransaction::failure)
-            .filter(|_| self.dispatcher.ledger.in_flight() == 0);
-        if let Some(failure) = failure.cloned() {
+        let failure = self.sink_transaction.as_ref().and_then(SinkTransaction::failure);
+        if self.dispatcher.ledger.in_flight() == 0
+            && let Some(failure) = failure.cloned()
+        {
             self.abort(None, failure, now);
         }
     }
@@ -169,7 +171,7 @@ impl Session {
         Some(End {
             cause,
             position: if self.sink_transaction.is_some() { self.checkpointed_position() } else { watermark.position },
-            commit_time: watermark.commit_time.filter(|_| self.sink_transaction.is_none()),
+            commit_time: if self.sink_transaction.is_some() { None } else { watermark.commit_time },
             first_owed: if self.sink_transaction.is_some() { None } else { self.first_pending() },
             settled_ahead: match &self.sink_transaction {
                 Some(_) => Arc::default(),

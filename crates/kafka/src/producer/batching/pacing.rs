@@ -121,7 +121,9 @@ impl Pacing {
     }
 
     pub(super) fn on_new_partition(&mut self, is_replicated: bool) {
-        self.replicated_partitions += usize::from(is_replicated);
+        if is_replicated {
+            self.replicated_partitions += 1;
+        }
         self.partitions += 1;
     }
 

@@ -124,7 +124,10 @@ impl<T> Queue<T> {
 
     /// Returns since when records have been waiting, if there are any and they may be sent.
     pub(super) fn ready_since(&self) -> Option<Instant> {
-        self.since.filter(|_| !self.waiting.is_empty() && self.batch.is_none() && !self.awaits_lookup)
+        if self.waiting.is_empty() || self.batch.is_some() || self.awaits_lookup {
+            return None;
+        }
+        self.since
     }
 
     pub(super) fn assigned_client(&self) -> usize {

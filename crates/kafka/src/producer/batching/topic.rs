@@ -61,7 +61,9 @@ impl Topic {
         self.is_replicated = are_replicated;
         // A topic cannot shrink, so it was recreated.
         if count < self.count {
-            self.queues.iter().for_each(|queue| queues[*queue].close());
+            for queue in &self.queues {
+                queues[*queue].close();
+            }
             self.sticky = 0;
         }
         self.count = count;

@@ -81,9 +81,6 @@ pub fn patroni(slot: &SlotName) -> Finding {
 }
 
 /// Returns a warning if `synchronous_standby_names` lists the relay's `application_name`.
-///
-/// # Errors
-/// The session has ended.
 pub async fn synchronous_name(session: &Session) -> Result<Option<Finding>, Error> {
     synchronous::listed_name(session).await
 }

@@ -128,9 +128,6 @@ FROM ancestor a JOIN pg_class c ON c.oid = a.oid JOIN pg_namespace n ON n.oid = 
 WHERE a.depth > 0 ORDER BY a.place, a.depth";
 
 /// Reads the insert path of each outbox, in their order. The path of an outbox that does not exist is empty.
-///
-/// # Errors
-/// The session has ended.
 pub async fn insert_paths(session: &Session, outboxes: &[OutboxSubject]) -> Result<Vec<InsertPath>, Error> {
     let schemas: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.schema.as_str()).collect();
     let tables: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.table.as_str()).collect();

@@ -86,9 +86,6 @@ ORDER BY 1, 2";
 
 /// Finds a blocked session among those that were opened in the last `age` with this session's role, database and
 /// application name.
-///
-/// # Errors
-/// The session has ended.
 pub async fn lock_wait(session: &Session, age: Duration) -> Result<Option<LockWait>, Error> {
     for row in session.query_prepared(WAITS, &[&age.as_secs_f64()]).await? {
         let (schema, table): (Option<String>, Option<String>) = (field(&row, "schema")?, field(&row, "name")?);
@@ -105,9 +102,6 @@ pub async fn lock_wait(session: &Session, age: Duration) -> Result<Option<LockWa
 }
 
 /// Lists the open transactions that have written to these tables or their partitions.
-///
-/// # Errors
-/// The session has ended.
 pub async fn writers(session: &Session, tables: &[TableName]) -> Result<Vec<Writer>, Error> {
     let schemas: Vec<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
     let names: Vec<&str> = tables.iter().map(|table| table.table.as_str()).collect();

@@ -200,9 +200,6 @@ fn late_members_sql() -> String {
 }
 
 /// Reads the publications with these names, and omits those that do not exist.
-///
-/// # Errors
-/// The session has ended.
 pub async fn publications(session: &Session, names: &[String]) -> Result<Vec<Publication>, Error> {
     let all = None::<&[&str]>;
     assemble(&session.query_prepared(&WHOLE, &[&names, &all, &all, &false]).await?)
@@ -210,9 +207,6 @@ pub async fn publications(session: &Session, names: &[String]) -> Result<Vec<Pub
 
 /// Like [`publications`], but a publication FOR ALL TABLES lists only the tables with these unqualified names. That is
 /// much cheaper in a large database. Only those tables have their row filter.
-///
-/// # Errors
-/// The session has ended.
 pub async fn publications_of(session: &Session, names: &[String], tables: &[&str]) -> Result<Vec<Publication>, Error> {
     assemble(&session.query_prepared(&WHOLE, &[&names, &tables, &tables, &false]).await?)
 }
@@ -260,9 +254,6 @@ fn assemble(rows: &[Row]) -> Result<Vec<Publication>, Error> {
 /// Returns the tables that were added to these publications, or whose publication was altered, after the start of the
 /// WAL that the slot retains, as far as the catalog shows. The stream omits rows that were not published at the time of
 /// their commit.
-///
-/// # Errors
-/// The session has ended.
 pub async fn late_members(
     session: &Session,
     slot: &SlotName,

@@ -188,27 +188,18 @@ pub async fn server_state(session: &Session, settings: &ConnectionSettings) -> R
 }
 
 /// Returns the encoding of the session's database.
-///
-/// # Errors
-/// The session has ended.
 pub async fn encoding(session: &Session) -> Result<String, Error> {
     let row = session.query_one_fact(CONSTANTS).await?;
     field(&row, "encoding")
 }
 
 /// Returns the server's `server_version_num`.
-///
-/// # Errors
-/// The session has ended.
 pub async fn version(session: &Session) -> Result<i32, Error> {
     field(&session.query_one_fact(CONSTANTS).await?, "version")
 }
 
 /// Whether a walsender of this role is running, reading files or waiting for a lock. It is not busy while it waits for
 /// new WAL or for its client.
-///
-/// # Errors
-/// The session has ended.
 pub async fn is_walsender_busy(session: &Session, pid: u32) -> Result<bool, Error> {
     let query = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND backend_type = 'walsender' \
                  AND coalesce(wait_event_type, '') NOT IN ('Client', 'Activity'))";
@@ -216,9 +207,6 @@ pub async fn is_walsender_busy(session: &Session, pid: u32) -> Result<bool, Erro
 }
 
 /// Like [`role`], but tries a replication connection before it reports that the role may not replicate.
-///
-/// # Errors
-/// The session has ended.
 pub async fn verified_role(session: &Session, settings: &ConnectionSettings) -> Result<Role, Error> {
     let mut role = role(session).await?;
     if !role.may_replicate {
@@ -228,9 +216,6 @@ pub async fn verified_role(session: &Session, settings: &ConnectionSettings) -> 
 }
 
 /// Reads the attributes of the session's role.
-///
-/// # Errors
-/// The session has ended.
 pub async fn role(session: &Session) -> Result<Role, Error> {
     let row = session.query_one_fact(ROLE).await?;
     Ok(Role {

@@ -132,9 +132,6 @@ const CHECKPOINT_PRIVILEGES: &[&str] = &["SELECT", "INSERT", "UPDATE"];
 const DEAD_LETTER_PRIVILEGES: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
 
 /// Reads an outbox table. If it does not exist, finds the most similar table name.
-///
-/// # Errors
-/// The session has ended.
 pub async fn inspect_table(session: &Session, subject: &OutboxSubject) -> Result<InspectedTable, Error> {
     let TableName { schema, table } = &subject.table;
     let found = table_shape(session, &subject.table).await?;
@@ -146,9 +143,6 @@ pub async fn inspect_table(session: &Session, subject: &OutboxSubject) -> Result
 }
 
 /// Reads a table, if it exists.
-///
-/// # Errors
-/// The session has ended.
 pub async fn table_shape(session: &Session, name: &TableName) -> Result<Option<Table>, Error> {
     match session.query_fact(TABLE, &[&name.schema, &name.table]).await?.first() {
         Some(row) => Box::pin(table_from(session, row)).await.map(Some),
@@ -157,9 +151,6 @@ pub async fn table_shape(session: &Session, name: &TableName) -> Result<Option<T
 }
 
 /// Returns the outboxes whose tables do not exist.
-///
-/// # Errors
-/// The session has ended.
 pub async fn missing_tables(session: &Session, outboxes: &[OutboxSubject]) -> Result<Vec<TableName>, Error> {
     let schemas: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.schema.as_str()).collect();
     let tables: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.table.as_str()).collect();
@@ -168,9 +159,6 @@ pub async fn missing_tables(session: &Session, outboxes: &[OutboxSubject]) -> Re
 }
 
 /// Counts the rows of a table. Needs SELECT on it.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn count_rows(session: &Session, table: &TableName) -> Result<i64, Error> {
     let statement = format!("SELECT count(*) FROM {}", quote_table(table));
     let row = session.query_one(&statement, &[]).await?;
@@ -178,9 +166,6 @@ pub async fn count_rows(session: &Session, table: &TableName) -> Result<i64, Err
 }
 
 /// Returns whether a table has any row. Rows that row-level security may hide count too.
-///
-/// # Errors
-/// The table cannot be read.
 pub async fn has_rows(session: &Session, table: &TableName) -> Result<bool, Error> {
     let table = quote_table(table);
     let statement = format!("SELECT row_security_active($1::text) OR EXISTS (SELECT FROM {table})");
@@ -188,9 +173,6 @@ pub async fn has_rows(session: &Session, table: &TableName) -> Result<bool, Erro
 }
 
 /// Returns the users' tables, without partitions and temporary tables.
-///
-/// # Errors
-/// The session has ended.
 pub async fn all_tables(session: &Session) -> Result<Vec<TableName>, Error> {
     const ALL: &str = "
 SELECT n.nspname::text AS schema, c.relname::text AS name FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -201,9 +183,6 @@ WHERE c.relkind IN ('r', 'p', 'f') AND NOT c.relispartition AND c.relpersistence
 }
 
 /// Returns whether the role may read and write this table in the schema `walpost`, or `None` if it does not exist.
-///
-/// # Errors
-/// The session has ended.
 pub async fn may_write(session: &Session, name: &str) -> Result<Option<bool>, Error> {
     let table = own_table(session, name, DEAD_LETTER_PRIVILEGES).await?;
     Ok(table.map(|table| table.is_reachable && table.is_writable))
@@ -211,9 +190,6 @@ pub async fn may_write(session: &Session, name: &str) -> Result<Option<bool>, Er
 
 impl RelayTable {
     /// Returns whether it exists, and the role may read and write it.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn is_usable(self, session: &Session) -> Result<bool, Error> {
         Ok(may_write(session, self.name()).await? == Some(true))
     }

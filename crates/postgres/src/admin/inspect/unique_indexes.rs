@@ -78,9 +78,6 @@ pub enum Category {
 }
 
 /// Returns an entry for each of the tables that has such an index. It takes two statements for any number of tables.
-///
-/// # Errors
-/// A statement failed.
 pub async fn read(session: &Session, tables: &[&TableName]) -> Result<BTreeMap<TableName, IndexedTable>, Error> {
     let schemas: Vec<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
     let names: Vec<&str> = tables.iter().map(|table| table.table.as_str()).collect();
@@ -102,9 +99,6 @@ pub async fn read(session: &Session, tables: &[&TableName]) -> Result<BTreeMap<T
 }
 
 /// Returns whether an instance has ever polled the table. The table `walpost.lease` must exist.
-///
-/// # Errors
-/// The statement failed.
 pub async fn was_polled(session: &Session, table: &TableName) -> Result<bool, Error> {
     session.query_value("SELECT EXISTS (SELECT FROM walpost.lease WHERE outbox = $1)", &[&table.to_string()]).await
 }

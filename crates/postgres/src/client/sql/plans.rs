@@ -42,9 +42,6 @@ impl Plans {
 
 impl Session {
     /// Unstable. Dedicates a stateless session to the statements of a poller.
-    ///
-    /// # Errors
-    /// The session has ended.
     #[doc(hidden)]
     pub async fn keep_plans(&self) -> Result<(), Error> {
         if self.peer != Peer::Server {

@@ -292,8 +292,15 @@ impl TextRow {
         Ok(self.named(column)? == Some("t"))
     }
 
-    fn named(&self, column: &str) -> Result<Option<&str>, Error> {
+    /// Returns the value of a named column, or `None` for NULL.
+    pub(crate) fn named(&self, column: &str) -> Result<Option<&str>, Error> {
         self.0.try_get(column).map_err(|error| Error::from_sql(error, Phase::Query))
+    }
+
+    /// Parses the value of a named column that must not be NULL.
+    pub(crate) fn parse<T: std::str::FromStr>(&self, column: &'static str) -> Result<T, Error> {
+        let text = self.named(column)?.unwrap_or("NULL");
+        text.parse().map_err(|_| Error::Unexpected { what: "a number", value: text.to_owned() })
     }
 
     /// Parses a value that must not be NULL.

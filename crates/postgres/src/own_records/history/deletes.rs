@@ -48,9 +48,6 @@ pub struct DeleteRecorder {
 
 impl DeleteRecorder {
     /// Prepares the recording of deletes in the table with this OID.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn new(session: &Session, account: Account<'_>, relation: u32) -> Result<Self, Error> {
         let counters = current_counters(timeline(session).await?);
         let progress = |uncounted: &str| {

@@ -16,7 +16,7 @@ const PROMOTED_ROWS: usize = 5000;
 /// No built-in type is an enum.
 const FIRST_USER_OID: u32 = 16_384;
 
-const SERVER_SECONDS: &str = "date_part('epoch', clock_timestamp() - statement_timestamp())";
+const SERVER_SECONDS: &str = "date_part('epoch', clock_timestamp() - statement_timestamp()) AS server_seconds";
 
 impl Reader {
     /// Returns the list of the columns that the router reads. `due_time` replaces the column for due times.
@@ -32,8 +32,8 @@ impl Reader {
     pub(super) fn claimed_rows(&self, session: &Session, read: &Read, claim: &TextRow) -> Result<String, Error> {
         let Sql { table, bucket, is_timed, version, columns, .. } = &self.table.sql;
         let Columns { id, attempt_count, next_attempt_at: next, claim_token, .. } = columns;
-        let token: i64 = claim.number(0)?;
-        let expiry = quote_literal(claim.text(1).unwrap_or_default());
+        let token: i64 = claim.parse("token")?;
+        let expiry = quote_literal(claim.named("expiry")?.unwrap_or_default());
         let wanted = array(read.buckets.iter().copied());
         let cells = self.cells(None);
         Ok(session.planned(true, [wanted, expiry, token.to_string()], |[wanted, expiry, token]| {
@@ -82,7 +82,8 @@ impl Reader {
         format!(
             "SELECT string_agg(concat_ws(' ', attname, atttypid, atttypmod,
                         CASE WHEN atttypid < {FIRST_USER_OID} THEN 0
-                             ELSE (SELECT count(*) FROM pg_enum WHERE enumtypid = atttypid) END, ''), '' ORDER BY attnum),
+                             ELSE (SELECT count(*) FROM pg_enum WHERE enumtypid = atttypid) END, ''), '' ORDER BY attnum)
+                     AS shape,
                     attrelid, {SERVER_SECONDS}
              FROM pg_attribute WHERE attrelid = {}::regclass AND attnum > 0 AND NOT attisdropped GROUP BY attrelid",
             quote_literal(&quote_table(&self.table.outbox.table))
@@ -99,7 +100,7 @@ pub(super) fn probe(session: &Session, sql: &Sql, read: &Read) -> String {
         let any = format!("SELECT true FROM {table} WHERE {bucket} = ANY ({wanted})");
         format!(
             "SELECT coalesce(({any} AND {is_ready} ORDER BY {bucket}, {id} LIMIT 1),
-                             ({any} AND {is_timed} AND {is_due} ORDER BY {bucket}, {next} LIMIT 1)),
+                             ({any} AND {is_timed} AND {is_due} ORDER BY {bucket}, {next} LIMIT 1)) AS has_rows,
                     {SERVER_SECONDS}"
         )
     });
@@ -129,7 +130,7 @@ pub(super) fn claim(session: &Session, polled: &PolledTable, read: &Read, exclus
         format!(
             "WITH claimed AS (
                  {change} WHERE {is_available} AND {id} = ANY (ARRAY({selection})) RETURNING {claim_token}, {next}
-             ) SELECT min({claim_token}), min({next}), {SERVER_SECONDS} FROM claimed"
+             ) SELECT min({claim_token}) AS token, min({next}) AS expiry, {SERVER_SECONDS} FROM claimed"
         )
     });
     Update {

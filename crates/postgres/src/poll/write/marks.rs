@@ -38,7 +38,7 @@ impl PolledTable {
                      AND {is_ours} AND {id} = ANY ({ids}::int8[])
                      AND {version} = ({versions}::int8[])[width_bucket({id}::int8, {ids})]
                  RETURNING {is_open} AS is_open)
-             SELECT bucket, ({marked}) FROM fence"
+             SELECT bucket, ({marked}) AS marked FROM fence"
         )
     }
 }

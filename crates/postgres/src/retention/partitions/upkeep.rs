@@ -77,9 +77,6 @@ pub async fn obstacle(session: &Session, table: &TableName) -> Result<Option<Obs
 }
 
 /// Finds out whether [`add_upcoming`](super::add_upcoming) is needed and harmless.
-///
-/// # Errors
-/// The session has ended.
 pub async fn upcoming(session: &Session, table: &TableName) -> Result<Upcoming, Error> {
     let outbox = quote_table(table);
     let row = session.query_one(MISSING_DAYS, &[&outbox]).await?;
@@ -111,9 +108,6 @@ pub async fn upcoming(session: &Session, table: &TableName) -> Result<Upcoming, 
 }
 
 /// Returns whether the role may run the functions that [`watch`] and [`drop_watched`] need.
-///
-/// # Errors
-/// The session has ended.
 pub async fn can_drop(session: &Session) -> Result<bool, Error> {
     session.query_value(CAN_DROP, &[]).await
 }

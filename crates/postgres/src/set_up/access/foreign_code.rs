@@ -153,9 +153,6 @@ impl fmt::Display for ForeignCode {
 }
 
 /// Reports the code of other roles on the relay's tables, if the session's role is an administrator.
-///
-/// # Errors
-/// The session has ended.
 pub async fn foreign_code(session: &Session, severity: Severity) -> Result<Option<Finding>, Error> {
     let mut tables = RelayTable::all_names();
     tables.push(EVENT_NUMBERS);
@@ -172,9 +169,6 @@ pub async fn foreign_code(session: &Session, severity: Severity) -> Result<Optio
 
 /// Reports the code of other roles that an administrator would run by only reading one of these outboxes. The planner
 /// evaluates the constant parts of index expressions, and of the constraints of partitions.
-///
-/// # Errors
-/// The session has ended.
 pub async fn foreign_code_of_reads(session: &Session, outboxes: &[&TableName]) -> Result<Option<Finding>, Error> {
     for table in outboxes {
         let found = of_outbox(session, table).await?;

@@ -29,9 +29,6 @@ WHERE anon.rolname = 'anon' AND to_regrole('authenticated') IS NOT NULL
         WHERE polrelid = outbox.oid AND polpermissive AND polcmd IN ('r', '*') AND polroles && ARRAY[0::oid, anon.oid]))";
 
 /// Reports each of these outboxes that the role `anon` can read.
-///
-/// # Errors
-/// The session has ended.
 pub async fn exposed_to_web(
     session: &Session,
     outboxes: &[TableName],

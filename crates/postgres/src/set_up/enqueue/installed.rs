@@ -38,9 +38,6 @@ pub(crate) async fn other_target(session: &Session, outbox: &Outbox) -> Result<O
 }
 
 /// Returns a finding for each function of these outboxes that has a form of an earlier release beside the current one.
-///
-/// # Errors
-/// The catalog cannot be read.
 pub async fn ambiguous_enqueue(session: &Session, outboxes: &[Outbox]) -> Result<Vec<Finding>, Error> {
     const AMBIGUOUS: &str = "
 SELECT DISTINCT proname FROM pg_proc JOIN pg_namespace AS schema ON schema.oid = pronamespace

@@ -38,9 +38,6 @@ struct Stored<'a> {
 
 /// Returns a warning if each call of the outbox's function fails. The relay publishes nevertheless, and the application
 /// may never call it.
-///
-/// # Errors
-/// The catalog cannot be read.
 pub async fn broken_enqueue(session: &Session, outbox: &Outbox) -> Result<Option<Finding>, Error> {
     let name = enqueue_name(outbox);
     let sources: Vec<String> = session.query_values(SOURCES, &[&name]).await?;

@@ -41,9 +41,6 @@ pub struct Additions {
 
 impl Additions {
     /// Extends a plan that was made for these settings and facts.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn extend(
         &self,
         session: &Session,

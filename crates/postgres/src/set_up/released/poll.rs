@@ -79,9 +79,6 @@ impl Step {
 
 impl Plan {
     /// Inspects the database. A missing outbox table is an error, unless `with_outbox` asks for it.
-    ///
-    /// # Errors
-    /// The catalog cannot be read.
     pub async fn new(session: &Session, outbox: &Outbox, options: &Options, with_outbox: bool) -> Result<Self, Error> {
         let wanted = Wanted { with_outbox, ..wanted(outbox, options) };
         let facts = facts(session, &wanted).await?;
@@ -95,9 +92,6 @@ impl Plan {
     }
 
     /// Adds a step that grants the relay's privileges to a role.
-    ///
-    /// # Errors
-    /// The catalog cannot be read.
     pub async fn grant(&mut self, session: &Session, outbox: &Outbox, name: &str) -> Result<(), Error> {
         let without_grant = wanted(outbox, &Options::default());
         let wanted = Wanted { grant_to: Some(name.to_owned()), ..without_grant.clone() };
@@ -131,9 +125,6 @@ async fn facts(session: &Session, wanted: &Wanted) -> Result<Facts, Error> {
 ///
 /// `table` is the existing table. Without one, `new_columns` names the columns that it will get. `schedule` names the
 /// column for `not_before`.
-///
-/// # Errors
-/// The catalog cannot be read.
 pub async fn enqueue_step(
     session: &Session,
     outbox: &Outbox,
@@ -153,9 +144,6 @@ pub async fn enqueue_step(
 }
 
 /// Returns whether `walpost.enqueue` exists. It may belong to another outbox table.
-///
-/// # Errors
-/// The catalog cannot be read.
 pub async fn has_enqueue(session: &Session) -> Result<bool, Error> {
     has_function(session, ENQUEUE).await
 }

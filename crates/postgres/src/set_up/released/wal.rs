@@ -232,9 +232,6 @@ impl Facts {
 }
 
 /// Reads what [`plan()`] needs.
-///
-/// # Errors
-/// The session has ended.
 pub async fn facts(session: &Session, settings: &SetupSettings) -> Result<Facts, Error> {
     let facts = set_up::Facts::read(session, &Wanted { caller: Caller::Check, ..settings.wanted() }).await?;
     let missing = facts.outboxes.iter().filter(|outbox| outbox.found.is_none());
@@ -285,9 +282,6 @@ pub fn added_tables(settings: &SetupSettings, facts: &Facts) -> Vec<TableName> {
 
 /// Lists the problems that applying the plan would leave, except those that the plan reports itself. A finding of
 /// severity error means that `init` must not apply the plan.
-///
-/// # Errors
-/// The session has ended.
 pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Result<Vec<TextFinding>, Error> {
     set_up::review(session, subject, &facts.complete()).await.map(released)
 }

@@ -190,7 +190,8 @@ async fn write_status_updates(
     mut pending: watch::Receiver<PendingStatus>,
     ping_interval: Duration,
 ) -> Result<Outgoing, Error> {
-    let (mut requested, mut ping_at) = (0, Instant::now() + ping_interval);
+    let mut requested = 0;
+    let mut ping_at = Instant::now() + ping_interval;
     loop {
         let PendingStatus { confirmed, requests, is_last } = *pending.borrow_and_update();
         let reply_requested = requests > requested || Instant::now() >= ping_at;

@@ -28,9 +28,6 @@ pub struct Follower {
 
 impl Follower {
     /// Starts to follow a new slot. Also returns a transaction ID from which on the slot has every transaction.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn start(slot: TemporarySlot) -> Result<(Self, i64), Error> {
         slot.session.execute_batch(TIMEOUTS).await?;
         let next_xid = slot.session.query_value(&format!("SELECT {}", xid::NEXT), &[]).await?;
@@ -62,9 +59,6 @@ impl Follower {
     }
 
     /// Keeps the session from counting as idle.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn keep_alive(&self) -> Result<(), Error> {
         self.slot.session.execute_batch("SELECT").await
     }

@@ -60,9 +60,6 @@ pub struct Scan {
 
 impl Scan {
     /// Starts the read. The server cancels it after `limit`.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn start(slot: TemporarySlot, end: Lsn, limit: Duration) -> Result<Self, Error> {
         let scan = Self { slot, end, deadline: Instant::now() + limit, requested: FIRST_MESSAGES, received: 0 };
         // A suspended client must not keep the slot.
@@ -91,9 +88,6 @@ impl Scan {
     }
 
     /// Drops the slot.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn close(self) -> Result<(), Error> {
         self.slot.session.execute_batch("ROLLBACK").await?;
         self.slot.close().await

@@ -56,7 +56,7 @@ impl Table {
 /// Returns what finds a row again: its ID in poll mode, and otherwise a hash of its values.
 pub(crate) fn key_of(settings: &Settings, row: &StoredRow) -> RowKey {
     match (row.sort_key, Message::parse(&row.insert)) {
-        (Some([id, ..]), _) if settings.is_polling() => RowKey::from_bytes(i128::from(id).to_be_bytes()),
+        (Some(key), _) if settings.is_polling() => RowKey::from_bytes(i128::from(key.primary).to_be_bytes()),
         (_, Ok(Message::Insert(insert))) => RowKey::of(insert.new.cells.iter().copied()),
         _ => RowKey::from_bytes([0; 16]),
     }

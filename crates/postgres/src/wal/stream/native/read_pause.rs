@@ -40,12 +40,20 @@ impl ReadPause {
     pub(super) fn after(&mut self, frames: &[Frame], now: Timestamp) -> Option<Duration> {
         let mut all = frames.iter().filter_map(data);
         self.is_backlog = all.clone().rev().find_map(begins_backlog).unwrap_or(self.is_backlog);
+        if !self.is_backlog {
+            return None;
+        }
         // A final keepalive means that the server has nothing more to send.
-        let last = frames.last().and_then(data).filter(|_| self.is_backlog)?;
+        let last = frames.last().and_then(data)?;
         let elapsed = last.server_time.since(all.next()?.server_time)?;
         let bytes = u32::try_from(all.map(|frame| FRAME_OVERHEAD + frame.data.len()).sum::<usize>()).ok()?;
         let pause = elapsed.saturating_mul(BYTES_PER_PAUSE).checked_div(bytes)?.min(MAX_PAUSE);
-        (pause >= MIN_PAUSE && now.since(last.server_time)? < pause / 3).then_some(pause)
+        if pause < MIN_PAUSE {
+            return None;
+        }
+        // An older frame means that more of them are waiting in the socket already.
+        let is_fresh = now.since(last.server_time)? < pause / 3;
+        is_fresh.then_some(pause)
     }
 }
 
@@ -58,9 +66,10 @@ fn data(frame: &Frame) -> Option<&XLogData> {
 
 /// Returns whether a Begin starts a backlog transaction, by the server's clock, or `None` for any other message.
 fn begins_backlog(frame: &XLogData) -> Option<bool> {
-    let Ok(Message::Begin(begin)) = frame.data.starts_with(b"B").then(|| Message::parse(&frame.data))? else {
+    if !frame.data.starts_with(b"B") {
         return None;
-    };
+    }
+    let Ok(Message::Begin(begin)) = Message::parse(&frame.data) else { return None };
     Some(frame.server_time.since(begin.commit_time).is_some_and(|age| age >= BACKLOG_AGE))
 }
 
