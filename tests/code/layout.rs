@@ -114,8 +114,8 @@ fn a_cycle_is_found() {
     assert_eq!(cyclic_modules(graph), ["a", "b"]);
 }
 
-/// Returns the methods that a module calls on a session.
-fn methods_of_session(module: &str, receiver: &str) -> BTreeSet<String> {
+/// Returns the methods that a module calls on a receiver.
+fn methods_called(module: &str, receiver: &str) -> BTreeSet<String> {
     let mut methods = BTreeSet::new();
     for path in files_of(module) {
         for rest in fs::read_to_string(path).unwrap().split(receiver).skip(1) {
@@ -140,8 +140,16 @@ fn files_of(module: &str) -> Vec<PathBuf> {
 
 #[test]
 fn the_simulation_calls_every_method_that_the_driver_calls() {
-    let driver = methods_of_session("crates/walpost/runtime/driver", "self.session.");
-    let simulation = methods_of_session("crates/core/src/wal/session/simulation", "session.");
+    let driver = methods_called("crates/walpost/runtime/driver", "self.session.");
+    let simulation = methods_called("crates/core/src/wal/session/simulation", "session.");
     assert!(driver.len() > 30, "{driver:?}");
+    assert_eq!(Vec::from_iter(driver.difference(&simulation)), Vec::<&String>::new());
+}
+
+#[test]
+fn the_poll_simulation_calls_every_method_that_its_driver_calls() {
+    let driver = methods_called("crates/walpost/runtime/poll", "poller.");
+    let simulation = methods_called("crates/core/src/poll/simulation", "poller.");
+    assert!(driver.len() > 15, "{driver:?}");
     assert_eq!(Vec::from_iter(driver.difference(&simulation)), Vec::<&String>::new());
 }

@@ -53,8 +53,10 @@ impl World {
             on_bad_row: random.pick(&[OnBadRow::Park, OnBadRow::Park, OnBadRow::DeadLetter]),
             on_closed_route: random.pick(&[OnClosedRoute::Hold, OnClosedRoute::Hold, OnClosedRoute::DeadLetter]),
             retry_ceiling: Duration::from_secs(2),
+            retry_initial: Duration::from_millis(random.pick(&[20, 250])),
+            idle_interval: Duration::from_millis(random.pick(&[20, 100, 1000])),
+            flood_limit: random.pick(&[3, 1000, 1000]),
             isolates_keys: seed >= ISOLATING_SEEDS,
-            ..Settings::default()
         };
         let (now, table) = (Moment::since_origin(Duration::ZERO), Table::new(settings.clone()));
         Self { now, random, settings, table, broker: Broker::default(), has_faults: true, coverage: Coverage::new() }
@@ -145,14 +147,18 @@ fn pollers_lose_nothing_and_keep_each_key_in_order() {
         result.into_iter().flatten().for_each(|(situation, count)| *coverage.entry(situation).or_default() += count);
     }
     let expected = [
+        "closed topic",
         "crash",
         "dead row",
         "dropped row",
         "duplicate",
+        "fenced retry",
         "fenced write",
+        "flood limit",
         "freeze",
         "good row in bad batch",
         "graceful stop",
+        "held outcome",
         "late statement",
         "parked row",
         "read beside a slow key",

@@ -12,7 +12,7 @@ use crate::record::Record;
 pub(super) struct Broker {
     pub(super) first_deliveries: Vec<i64>,
     pub(super) delivered: BTreeSet<i64>,
-    is_flaky_topic_closed: bool,
+    pub(super) is_flaky_topic_closed: bool,
     pub(super) is_down: bool,
     /// The key whose records get no answer, if the sink isolates keys.
     slow_key: Option<i64>,

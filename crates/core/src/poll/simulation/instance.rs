@@ -1,10 +1,13 @@
 //! A simulated process: a poller, its client and its database requests. It can crash, freeze and stop.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::super::{Grant, Outcomes, Poller, Request, Rows};
 use super::World;
 use super::broker::Client;
+use super::table::FLAKY_TOPIC;
+use crate::port::Delivery;
 use crate::time::Moment;
 
 /// The result of a request, which is `None` if it failed.
@@ -12,7 +15,15 @@ enum Response {
     Leased(Option<Grant>),
     Read(Option<Vec<Rows>>),
     Written(Option<Vec<u8>>),
-    Swept(Option<bool>),
+    Swept(Option<Sweep>),
+    /// Held outcomes were written again. The buckets are those that were fenced.
+    Retried(Vec<Outcomes>, Vec<u8>),
+}
+
+struct Sweep {
+    has_released: bool,
+    dead: u64,
+    retrying: u64,
 }
 
 pub(super) struct Instance {
@@ -24,6 +35,10 @@ pub(super) struct Instance {
     /// Requests with the time at which the server executes them, and whether the client still waits for them.
     requests: Vec<(Moment, Request, bool)>,
     responses: Vec<(Moment, Response)>,
+    /// Outcomes whose rows another transaction has locked. The poller takes them to be written.
+    held: Vec<Outcomes>,
+    /// Whether a lookup has found the flaky topic closed, and none has found it open since.
+    has_closed_topic: bool,
     frozen_until: Moment,
     /// The poller's last deadline. As in the driver, the poller runs only then, or when something has happened.
     wakes_at: Moment,
@@ -41,6 +56,8 @@ impl Instance {
             acknowledged: BTreeSet::new(),
             requests,
             responses,
+            held: Vec::new(),
+            has_closed_topic: false,
             frozen_until: now,
             wakes_at: now,
         }
@@ -52,13 +69,16 @@ impl Instance {
             let response = self.execute(&request, world);
             self.responses.extend(is_awaited.then(|| (world.soon(10), response)));
         }
+        if !self.held.is_empty() && world.random.one_in(200) {
+            self.retry_held(world);
+        }
         if world.fault(700) {
             world.note("freeze");
             self.frozen_until = world.soon(8000);
         } else if world.fault(900) || self.poller.is_stopped() {
             world.note(if self.poller.is_stopped() { "graceful stop" } else { "crash" });
             *self = Self::start(world);
-        } else if world.fault(900) {
+        } else if world.fault(900) && !self.poller.is_stopping() {
             self.poller.stop();
         }
         if now >= self.frozen_until {
@@ -67,35 +87,19 @@ impl Instance {
     }
 
     fn run(&mut self, world: &mut World) {
-        let (now, poller) = (world.now, &mut self.poller);
+        let now = world.now;
         let deliveries = self.client.step(world);
         let responses: Vec<_> = self.responses.extract_if(.., |(at, _)| *at <= now).collect();
         if deliveries.is_empty() && responses.is_empty() && now < self.wakes_at {
             return;
         }
         for delivery in deliveries {
-            if let Some(record) = poller.delivered(delivery, now) {
-                let id = record.identity.ordinal;
-                let is_first = self.acknowledged.insert(id);
-                assert!(
-                    is_first || !world.settings.is_ordered,
-                    "one instance published row {id} twice under its lease"
-                );
-            }
+            self.report(delivery, world);
         }
         for (_, response) in responses {
-            match response {
-                Response::Leased(grant) => poller.leased(grant),
-                Response::Read(rows) => poller.read(rows, now),
-                Response::Written(fenced) => {
-                    if fenced.as_ref().is_some_and(|buckets| !buckets.is_empty()) {
-                        self.acknowledged.clear();
-                    }
-                    poller.written(fenced.as_deref(), now);
-                }
-                Response::Swept(has_released) => poller.swept(has_released, now),
-            }
+            self.respond(response, world);
         }
+        let poller = &mut self.poller;
         poller.set_sink_reachable(!world.broker.is_down);
         if world.broker.is_down {
             world.note("unreachable sink");
@@ -126,16 +130,96 @@ impl Instance {
         assert!(poller.status(now).pending.records <= world.settings.limits.records);
     }
 
-    fn execute(&self, request: &Request, world: &mut World) -> Response {
+    fn report(&mut self, delivery: Delivery, world: &World) {
+        // The driver reads the row first, for its log and its metrics.
+        let row_id = self.poller.row(delivery.ticket).map(|row| row.id);
+        let Some(record) = self.poller.delivered(delivery, world.now) else { return };
+        let id = record.identity.ordinal;
+        assert_eq!(row_id, Some(id.cast_signed()), "the ticket named another row");
+        let is_first = self.acknowledged.insert(id);
+        assert!(is_first || !world.settings.is_ordered, "one instance published row {id} twice under its lease");
+    }
+
+    fn respond(&mut self, response: Response, world: &mut World) {
+        let now = world.now;
+        match response {
+            Response::Leased(grant) => self.poller.leased(grant),
+            Response::Read(rows) => {
+                self.look_up_topic(world);
+                let server_time = Duration::from_millis(world.random.pick(&[0, 1, 20]));
+                self.poller.read_took(server_time, rows.as_deref().unwrap_or_default(), now);
+                self.poller.read(rows, now);
+            }
+            Response::Written(fenced) => {
+                if fenced.as_ref().is_some_and(|buckets| !buckets.is_empty()) {
+                    self.acknowledged.clear();
+                }
+                self.poller.written(fenced.as_deref(), now);
+            }
+            Response::Swept(sweep) => {
+                if let Some(Sweep { has_released: false, dead, retrying }) = sweep {
+                    self.poller.counted(dead, retrying);
+                }
+                self.poller.swept(sweep.map(|sweep| sweep.has_released), now);
+            }
+            Response::Retried(outcomes, fenced) => self.poller.retried(&outcomes, &fenced),
+        }
+    }
+
+    /// Asks the broker about the flaky topic, as the driver does for a sink with topics. An answer may be stale.
+    fn look_up_topic(&mut self, world: &mut World) {
+        if world.settings.isolates_keys || world.random.one_in(2) {
+            return;
+        }
+        if world.broker.is_flaky_topic_closed {
+            world.note("closed topic");
+            self.has_closed_topic = true;
+            self.poller.close_topic(FLAKY_TOPIC.into(), "closed".to_owned(), world.random.one_in(2), world.now);
+        } else if self.has_closed_topic {
+            self.has_closed_topic = false;
+            self.poller.open_topic(FLAKY_TOPIC);
+        }
+    }
+
+    fn execute(&mut self, request: &Request, world: &mut World) -> Response {
         match request {
             Request::Lease(released) => Response::Leased(Some(world.table.lease(self.id, released, world.now))),
-            Request::Read(read) => Response::Read(Some(world.table.read(read, world.now))),
-            Request::Write(outcomes) => {
-                let fenced = outcomes.iter().filter(|outcomes| !write(outcomes, world));
-                Response::Written(Some(fenced.map(|outcomes| outcomes.bucket).collect()))
+            Request::Read(read) => {
+                let held: Vec<i64> = self.held.iter().flat_map(|outcomes| outcomes.sent.clone()).collect();
+                Response::Read(Some(world.table.read(read, &held, world.now)))
             }
-            Request::Sweep => Response::Swept(Some(world.table.sweep())),
+            Request::Write(all) => {
+                let mut fenced = Vec::new();
+                for outcomes in all {
+                    let has_only_sent_rows = outcomes.sent.len() == outcomes.len();
+                    if has_only_sent_rows && !world.table.is_fenced(outcomes) && world.fault(10) {
+                        world.note("held outcome");
+                        self.held.push(outcomes.clone());
+                    } else if !write(outcomes, world) {
+                        fenced.push(outcomes.bucket);
+                    }
+                }
+                Response::Written(Some(fenced))
+            }
+            Request::Sweep => {
+                let has_released = world.table.sweep();
+                let dead = world.table.dead_rows();
+                let retrying = world.table.retrying_rows();
+                Response::Swept(Some(Sweep { has_released, dead, retrying }))
+            }
         }
+    }
+
+    /// Writes the oldest held outcomes, because their rows are no longer locked.
+    fn retry_held(&mut self, world: &mut World) {
+        let outcomes = self.held.remove(0);
+        let mut fenced = Vec::new();
+        if !write(&outcomes, world) {
+            world.note("fenced retry");
+            fenced.push(outcomes.bucket);
+            self.acknowledged.clear();
+        }
+        self.responses.push((world.now, Response::Retried(vec![outcomes], fenced)));
     }
 }
 
@@ -148,6 +232,9 @@ fn write(outcomes: &Outcomes, world: &mut World) -> bool {
         let only_waits = world.settings.isolates_keys && failed.retry_after.is_some();
         let has_cause = only_waits || world.table.row(failed.id).may_fail;
         assert!(has_cause, "row {} failed without a cause: {}", failed.id, failed.reason);
+        if failed.reason.contains("dead_letter.flood_limit") {
+            world.note("flood limit");
+        }
         world.note(if failed.retry_after.is_some() { "retried row" } else { "dead row" });
     }
     outcomes.parked.iter().for_each(|_| world.note("parked row"));

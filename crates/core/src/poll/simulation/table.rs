@@ -168,13 +168,15 @@ impl Table {
         self.rows.iter().enumerate().rev().filter(blocks).map(|(index, row)| (row.key, index)).collect()
     }
 
-    pub(super) fn read(&mut self, Read { buckets, limit, skipped_keys }: &Read, now: Moment) -> Vec<Rows> {
+    /// Leaves out the `held` rows, whose outcomes the reader has not been able to store yet.
+    pub(super) fn read(&mut self, read: &Read, held: &[i64], now: Moment) -> Vec<Rows> {
+        let Read { buckets, limit, skipped_keys } = read;
         let (blockers, is_ordered) = (self.blockers(), self.settings.is_ordered);
         let mut result: BTreeMap<u8, Rows> = buckets.iter().map(|bucket| (*bucket, Rows::new(*bucket))).collect();
         self.last_claim += 1;
         for (index, row) in self.rows.iter_mut().enumerate() {
             let is_due = row.state == State::Ready || matches!(row.state, State::Timed(at) if at <= now);
-            let is_due = is_due && !skipped_keys.contains(&row.key);
+            let is_due = is_due && !skipped_keys.contains(&row.key) && !held.contains(&i64::try_from(index).unwrap());
             let bucket = row.bucket();
             let Some(rows) = result.get_mut(&bucket).filter(|rows| is_due && row.commits_at <= now && !rows.has_more)
             else {
@@ -194,10 +196,22 @@ impl Table {
         result.into_values().collect()
     }
 
+    pub(super) fn is_fenced(&self, outcomes: &Outcomes) -> bool {
+        self.settings.is_ordered && self.leases[usize::from(outcomes.bucket)].token != outcomes.token
+    }
+
+    pub(super) fn dead_rows(&self) -> u64 {
+        self.rows.iter().filter(|row| row.state == State::Dead).count() as u64
+    }
+
+    pub(super) fn retrying_rows(&self) -> u64 {
+        self.rows.iter().filter(|row| matches!(row.state, State::Timed(_)) && row.attempts > 0).count() as u64
+    }
+
     /// Stores the outcomes, and returns whether their token was valid.
     pub(super) fn write(&mut self, outcomes: &Outcomes, now: Moment) -> bool {
         let is_ordered = self.settings.is_ordered;
-        if is_ordered && self.leases[usize::from(outcomes.bucket)].token != outcomes.token {
+        if self.is_fenced(outcomes) {
             return false;
         }
         let sent = outcomes.sent.iter().map(|id| (*id, State::Sent, None));

@@ -11,12 +11,14 @@ use super::server::{self, Server, TABLES};
 use crate::delivery::throttle::RateLimit;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::diagnostics::row_error::RowError;
+use crate::dlq::deferral::UnlistedTable;
 use crate::port::Ticket;
 use crate::protocol::frame::Frame;
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Message, Relation};
 use crate::record::Record;
 use crate::router::transform::{Attributes, Columns, Route, Transform};
+use crate::table::TableName;
 use crate::table::description::Description;
 use crate::table::name_lookup::{Location, NameLookup, NameRequest, Schema, Schemas, Snapshot};
 use crate::util::random::Random;
@@ -89,6 +91,15 @@ impl Coverage {
     }
 }
 
+/// Adds an unlisted table that gets no rows, and a former name that has no dead letters. Neither may change what
+/// becomes of another table's rows. The session's unit tests cover rows and dead letters under those names.
+fn add_idle_tables(options: &mut Options) {
+    let table = TableName { schema: "public".to_owned(), table: "next_outbox".to_owned() };
+    options.unlisted_tables.push(UnlistedTable { table, id_column: None, route_column: None, key_column: None });
+    let former_name = TableName { schema: FORMER_SCHEMA.to_owned(), table: TABLES[0].2.to_owned() };
+    options.dlq_table_names.entry(TABLES[0].0).or_default().insert(former_name);
+}
+
 impl Shipped {
     pub(super) fn new(seed: u64) -> Self {
         IS_REGISTRY_DOWN.set(false);
@@ -115,7 +126,12 @@ impl Shipped {
         if self.has_faults && self.random.one_in(5) {
             rate_limit.events = NonZeroU64::new(self.random.pick(&[5, 50]));
         }
-        Options { rate_limit, follows_renames: true, small_dlq: self.random.pick(&[0, 0, 2, 500]), ..options }
+        let small_dlq = self.random.pick(&[0, 0, 2, 500]);
+        let mut options = Options { rate_limit, follows_renames: true, small_dlq, ..options };
+        if self.random.one_in(3) {
+            add_idle_tables(&mut options);
+        }
+        options
     }
 
     /// Returns the position at which the next session stops by itself, and whether it then waits for a request.
