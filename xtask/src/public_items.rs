@@ -1,6 +1,6 @@
 //! Fails if a crate has gained a public item, because each one has to be kept in every later release.
 //!
-//! It reads the output of `cargo doc`, which omits the modules named `internal`.
+//! It reads the output of `cargo doc`, which omits the hidden modules.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -36,7 +36,7 @@ pub(crate) fn check() -> Result<()> {
     }
     ensure!(
         added.is_empty(),
-        "make these new public items pub(crate), or export them only from a module named `internal`:\n{}",
+        "make these new public items pub(crate), or move them to a hidden, unstable module:\n{}",
         added.join("\n")
     );
     Ok(())

@@ -9,7 +9,7 @@
 //! 1. [`wal::session::Session::receive`] takes a [`protocol::frame::Frame`] from the replication stream.
 //! 2. [`protocol::pgoutput::Message::parse`] parses the pgoutput message in it.
 //! 3. [`wal::catalog::Catalog`] looks up whether the row's table is an outbox.
-//! 4. [`router::Router::route`] builds the [`record::Record`]. If a column's text needs conversion,
+//! 4. The [`router::Router`] builds the [`record::Record`]. If a column's text needs conversion,
 //!    [`connect::column::ColumnType::read`] parses it and [`connect::convert::Prepared::convert`] serializes it.
 //! 5. [`delivery::ledger::Ledger`] keeps the record until it is settled: acknowledged or dead-lettered.
 //! 6. [`wal::session::Session::poll`] returns the next action for the driver, such as publishing the record.

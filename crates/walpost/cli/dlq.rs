@@ -33,8 +33,9 @@ Examples:
 
 /// Adds the command's default to the help of `--state`.
 fn state_help(default: &str) -> impl FnOnce(Arg) -> Arg {
-    let help = format!("Filter by state; waiting covers failed, parked and deferred events [default: {default}]");
-    move |state| state.help(help)
+    let help = format!("Filter by state [default: {default}]");
+    let long_help = format!("Filter by state; waiting covers failed, parked and deferred events [default: {default}]");
+    move |state| state.help(help).long_help(long_help)
 }
 
 /// Adds the default of `dlq list` to the help of `--limit`.

@@ -3,7 +3,8 @@
 //! librdkafka sends one partition in each request, and has one connection to each broker. A broker serves one request
 //! of a connection at a time, and with `acks=all` that includes the wait for replication. One client therefore gets
 //! only one request through for each broker and each round trip between the brokers. More clients are the only way to
-//! more connections. This module can go once librdkafka sends several partitions in a request.
+//! more connections. The pool will be unnecessary once librdkafka sends several partitions in a request. Removing it
+//! then takes more than this module, because the batcher, the resets and the metrics know of several clients too.
 //!
 //! The *first* client looks up topics, probes the brokers and reports outages. An *extra* client only sends batches to
 //! partitions that have acknowledged one before. All share one inbox, and a failed record stops them all.

@@ -53,7 +53,6 @@ pub struct Removal<'a> {
     pub source: String,
 }
 
-#[expect(clippy::missing_errors_doc, reason = "the type's documentation has them")]
 impl Removal<'_> {
     /// Returns the statements that delete its progress, which are empty if it has none.
     pub async fn deletes(&self) -> Result<String, Error> {
