@@ -45,6 +45,14 @@ impl Failures {
         self.retrying = retrying;
     }
 
+    /// Lowers each topic's count to the number of dead rows that exist. Rows that die and are replayed between two
+    /// sweeps never show as a decrease, and would otherwise keep their topic at its limit.
+    pub(super) fn forget_dead_beyond(&mut self, all_dead: u64) {
+        for count in self.dead_by_topic.values_mut() {
+            *count = all_dead.min(*count);
+        }
+    }
+
     /// Returns the delay before the next attempt of a row that has failed `attempts` times before.
     pub(super) fn delay(&self, settings: &Settings, attempts: u32, seed: u64) -> Duration {
         let mut backoff = Backoff::new(settings.retry_initial, settings.retry_ceiling, seed);

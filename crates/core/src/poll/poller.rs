@@ -206,6 +206,12 @@ impl Poller {
     #[doc(hidden)]
     pub fn counted(&mut self, dead: u64, retrying: u64) {
         self.publisher.failures.counted(dead, retrying);
+        // A sweep and a write never overlap, so the table's count lacks only the outcomes that are still here.
+        let mut all_dead = dead;
+        for outcomes in self.publisher.batches.iter().map(|batch| &batch.outcomes).chain(&self.unwritten) {
+            all_dead += outcomes.failed.iter().filter(|failed| failed.retry_after.is_none()).count() as u64;
+        }
+        self.publisher.failures.forget_dead_beyond(all_dead);
     }
 
     /// Returns the next request for the database. Call it until it returns `None`.

@@ -54,12 +54,14 @@ pub(super) struct TableRow {
     state: State,
     attempts: u32,
     claim: i64,
+    /// Changes with each write, so that a late copy of a statement does not fail the row again.
+    version: u32,
 }
 
 impl TableRow {
     pub(super) fn new(key: i64, commits_at: Moment, defect: Option<Defect>, scheduled: Option<Moment>) -> Self {
         let (state, may_fail) = (scheduled.map_or(State::Ready, State::Timed), defect.is_some() || key % 3 == 1);
-        Self { key, commits_at, scheduled, may_fail, defect, state, attempts: 0, claim: 0 }
+        Self { key, commits_at, scheduled, may_fail, defect, state, attempts: 0, claim: 0, version: 0 }
     }
 
     pub(super) fn is_dropped(&self) -> bool {
@@ -185,7 +187,9 @@ impl Table {
             let (id, is_blocked) =
                 (i64::try_from(index).unwrap(), blockers.get(&row.key).is_some_and(|at| *at < index));
             let record = (!is_blocked).then(|| row.record(id));
-            rows.rows.push(Row::new(id, is_ordered.then_some(row.key), row.attempts, record));
+            let mut found = Row::new(id, is_ordered.then_some(row.key), row.attempts, record);
+            found.version = Some(row.version.into());
+            rows.rows.push(found);
             rows.bytes += ROW_BYTES;
             rows.has_more = rows.rows.len() >= limit.records || rows.bytes >= limit.bytes;
             if !is_ordered {
@@ -216,7 +220,9 @@ impl Table {
         }
         let sent = outcomes.sent.iter().map(|id| (*id, State::Sent, None));
         let parked = outcomes.parked.iter().map(|id| (*id, State::Parked, None));
-        let failed = outcomes.failed.iter().map(|failed| {
+        let mut failed = outcomes.failed.clone();
+        failed.retain(|failed| failed.version == Some(self.row(failed.id).version.into()));
+        let failed = failed.iter().map(|failed| {
             let state = failed.retry_after.map_or(State::Dead, |delay| State::Timed(now.after(delay)));
             (failed.id, state, Some(failed.attempts))
         });
@@ -225,6 +231,7 @@ impl Table {
             let is_open = matches!(row.state, State::Ready | State::Timed(_) | State::Parked);
             if is_open && (is_ordered || row.claim == outcomes.token) {
                 (row.state, row.attempts) = (state, attempts.unwrap_or(row.attempts));
+                row.version += 1;
             }
         }
         true
