@@ -30,6 +30,7 @@ pages! {
     "connecting"
     "consumers"
     "contracts"
+    "database"
     "dead-letters"
     "debezium"
     "deploy"
@@ -53,6 +54,7 @@ pages! {
     "migrations"
     "monitoring"
     "nats"
+    "old-versions"
     "outbox-details"
     "outboxes"
     "personal-data"
@@ -65,6 +67,7 @@ pages! {
     "removal"
     "repair"
     "replay"
+    "requirements"
     "retention"
     "retention-details"
     "runbook"
@@ -77,7 +80,6 @@ pages! {
     "upgrading"
     "waiting"
     "webhooks"
-    "when"
     "writing"
 }
 

@@ -1,4 +1,4 @@
-//! The steps for a major upgrade in `docs/deploy.md`.
+//! The steps for a major upgrade in `docs/changes.md`.
 
 use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::servers::{Postgres, shared_kafka};

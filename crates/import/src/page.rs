@@ -16,7 +16,7 @@ walpost publishes the same topic, key, value and headers as Debezium's PostgreSQ
 Router, except in the cases that [Record format and differences](compatibility.md) describes.
 This page lists the deliberate differences, and how walpost supports each
 Debezium option. It describes Debezium 3.7.1 with its default settings. The record format is that of 3.6.1, and
-[a few cases differ in 3.7](compatibility.md#differences-from-debezium-37).
+[a few cases differ in 3.7](compatibility.md#differences-from-later-versions).
 
 `walpost import debezium` uses the same tables to convert a connector's configuration into a walpost.toml.
 [handover.md](handover.md) explains how to migrate and how to roll back.

@@ -3,6 +3,9 @@
 //! A server usually finishes a request that has timed out, so each timeout costs a duplicate and adds to its load. The
 //! limit therefore starts low, and stops growing before responses come close to the timeout. A timeout or a throttled
 //! request at least halves it, unless the throttling is [stray](tolerance).
+//!
+//! If fewer requests do not end the throttling, as when one instance behind a load balancer answers 503, the relay
+//! tolerates a share of throttled requests and returns to its full rate.
 
 mod tolerance;
 

@@ -1,4 +1,11 @@
 //! Sends the requests.
+//!
+//! The routine end of a connection is no failed delivery. The relay at once repeats a request that an HTTP/2 server has
+//! not begun. It also repeats, once, a request whose reused connection closes within a tenth of `timeout_ms`.
+//!
+//! An expired client certificate, and `http://` to a TLS port, fail `walpost check`. The relay treats both as an
+//! outage, even if the server answers 400. To test an `http://` URL, `check` tries a TLS handshake. With a proxy or
+//! HTTP/2, it also sends `OPTIONS /`.
 
 mod classify;
 mod login;

@@ -53,7 +53,9 @@ fn instructions(repository: &Repository) -> String {
          $ sudo install {name}/walpost /usr/local/bin/\n\
          $ docker run {image}:{VERSION} --version   # or use the image\n\
          $ helm show values {chart}   # or the chart\n\
-         ```\n"
+         ```\n\n\
+         Verify a download with `sha256sum --check --ignore-missing SHA256SUMS`, and its origin with\n\
+         `gh attestation verify`. The packages link OpenSSL statically, so an OpenSSL fix needs a new release.\n"
     )
 }
 

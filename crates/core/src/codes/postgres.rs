@@ -132,7 +132,7 @@ section! {
             "Restore the standby, or remove it from `synchronized_standby_slots`.");
     GRANT_NEEDS_OWNER = "grant_needs_owner": "Only the owner of a table, a schema or the database can grant privileges on it.";
     FOREIGN_CODE = "foreign_code" (Lasting):
-        "Another role's [trigger or rule](security.md#who-owns-what) would run as an administrator. Use another role.";
+        "Another role's [trigger or rule](database.md#who-owns-what) would run as an administrator. Use another role.";
     OWNER_LACKS_ACCESS = "owner_lacks_access": "The application's owner cannot dump the new tables. Run the printed SQL.";
     ROLE_MISSING = "role_missing": "The role named by `--grant-to` does not exist. Create it.";
 }

@@ -42,7 +42,7 @@ section! {
     SINK_CHANGED = "sink_changed" (Lasting):
         "The sink has another type or address than before. Earlier events are not published again.";
     SUPPORT_TABLE_MISSING = "support_table_missing" (Lasting):
-        "A [table that protects events](upgrading.md#tables-that-init-adds) is missing or not writable. Run `walpost \
+        "A [table that protects events](upgrading.md#steps) is missing or not writable. Run `walpost \
          init`.";
     STOP_FORCED = "stop_forced" (Passing): "A second signal ended the relay at once. Expect duplicates.";
     STOP_INCOMPLETE = "stop_incomplete" (Passing):

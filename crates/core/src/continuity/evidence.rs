@@ -4,6 +4,40 @@
 //! and returned has a new membership, and an altered publication has a new `xmin`. Only the last change leaves a trace,
 //! so a harmless one can hide an earlier one that skipped rows. A harmless cause therefore counts only if a running relay
 //! has seen the old state a few seconds before.
+//!
+//! # How a change is reported
+//!
+//! For each change, the first case that fits decides. The worst result counts, and no change closes an open gap.
+//!
+//! - **No finding.** It cannot hide a gap: a rename, `VACUUM FULL`, or any rewrite of a plain table that a publication
+//!   lists by name.
+//! - **No finding.** The table has never had a row: its files are empty, and the statistics have counted no insert.
+//! - **No finding.** `init --alter-publication` made it, or the SQL of `config sql` in the transaction that replaced
+//!   the table.
+//! - **No finding.** One transaction renamed the table, gave a published table its name, and left the old one
+//!   published. With a savepoint, this needs `track_commit_timestamp`.
+//! - **No finding.** The file names another publication that is older than the slot's backlog, and the former one is
+//!   unchanged.
+//! - **`outbox_rows_maybe_skipped`.** The same, but the new publication may be newer than a part of the backlog, and a
+//!   relay runs or has passed it.
+//! - **`outbox_rows_skipped`.** The relay or a command found the table outside the stream. Or the file of a fill or an
+//!   instance lacked it, unless that instance deferred its rows.
+//! - **`outbox_rows_skipped`.** The table, its membership or its publication was replaced. The exception is a new row
+//!   filter or column list that a running relay sees.
+//! - **No finding.** A running relay sees a new owner or other options of the publication, or a rewrite that changed a
+//!   column.
+//! - **`outbox_rows_maybe_skipped`.** Anything else that could hide a gap: the same while the relay was stopped,
+//!   options set to their present values, any other rewrite, a reattached partition, or a move out of a published
+//!   schema and back.
+//!
+//! When walpost takes over a slot that it did not create, it has no earlier check. It then reports
+//! `outbox_rows_maybe_skipped` if the publication, the table's membership, a move or a rewrite may be newer than the
+//! slot's position. It compares them with the slot's `catalog_xmin`, which lags behind that position until the reader
+//! has confirmed a later snapshot of the running transactions. The server logs one every 15 seconds.
+//!
+//! A row could be in a gap if it is unproven, and its transaction is not older than the last check before the gap. A
+//! rewrite makes that true for every row of the table or partition. A command that closes a gap keeps nine bytes of
+//! memory for each such row.
 
 use super::adoption::change_in_backlog;
 use super::{

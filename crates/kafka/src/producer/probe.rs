@@ -13,6 +13,9 @@
 //!
 //! The admin API's metadata requests are no alternative. librdkafka aborts the process if their response has an error
 //! such as `REBOOTSTRAP_REQUIRED`, or lists nothing (`rd_kafka_admin_response_parse`).
+//!
+//! An idle relay checks the brokers by asking about one of its own topics, or one of Kafka's internal topics. Until it
+//! knows such a topic, it lists all topics that it may describe, every ten seconds.
 
 use std::convert::Infallible;
 use std::sync::Arc;

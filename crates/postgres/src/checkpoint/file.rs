@@ -3,6 +3,21 @@
 //! Each write goes to a temporary file that is synced and then renamed, so a crash leaves either the old or the new
 //! checkpoint intact. A checksum detects other damage, such as a disk error or a manual edit. A missing file means that
 //! there is no checkpoint.
+//!
+//! # Format 1
+//!
+//! The file holds one JSON object with the members `checksum` and `checkpoint`. In Kafka, the record's key is the
+//! relay's name, and its value is that inner object. Besides `format_version` and `relay`, it has these fields:
+//!
+//! - `system_identifier`, `timeline`, `database`, `slot`: These identify the WAL that the position belongs to.
+//! - `position`: Every transaction before this LSN is settled.
+//! - `commit_time_postgres_micros`: The last settled commit's time, in microseconds since 2000-01-01 UTC, if there was
+//!   one.
+//! - `epoch`: Each new writer increments it, and a previous writer can then no longer write.
+//! - `settled_rows`: Present after taking over from Debezium in mid-transaction. The rows of transaction `commit_lsn`
+//!   up to the LSN `through` are already published.
+//!
+//! The temporary file is `<path>.tmp`, and the lock is on `<path>.lock`.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};

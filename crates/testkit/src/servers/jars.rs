@@ -37,14 +37,13 @@ pub(super) const KAFKA_3: Jars = Jars {
 /// nothing.
 pub(super) const DEBEZIUM: Jars = Jars {
     name: "debezium",
-    version: "3.7.1.Final",
+    version: "3.8.0.Final",
     size: "41 MB",
     artifacts: &[
         "org.apache.kafka:connect-runtime:4.3.1",
         "org.apache.kafka:connect-json:4.3.1",
-        "io.debezium:debezium-api:3.7.1.Final",
-        "io.debezium:debezium-embedded:3.7.1.Final",
-        "io.debezium:debezium-connector-postgres:3.7.1.Final",
+        "io.debezium:debezium-api:3.8.0.Final",
+        "io.debezium:debezium-connector-postgres:3.8.0.Final",
         "org.slf4j:slf4j-api:2.0.17",
         "org.apache.logging.log4j:log4j-slf4j2-impl:2.25.3",
         "org.apache.logging.log4j:log4j-core:2.25.3",

@@ -3,6 +3,8 @@
 //! A walsender can send nothing, not even keepalives, while it decodes a large transaction of unpublished tables.
 //! Reconnecting would restart the same work. So while the stream is silent, the relay reads the walsender's wait event
 //! over its SQL session, and a walsender that is working counts as a sign of life.
+//!
+//! The relay allows such a walsender one more minute. That allowance quadruples each time it runs out.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};

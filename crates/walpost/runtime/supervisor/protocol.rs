@@ -3,6 +3,12 @@
 //! The relay uses protocol 2 until it meets a transaction that it cannot reassemble. It then reconnects with protocol 1.
 //! It returns to protocol 2 once the slot's restart position has passed that transaction, because an earlier reconnect
 //! would make the server decode the transaction again.
+//!
+//! The relay logs `streaming_resumed` only once the slot's `restart_lsn` has passed the transaction. On an idle server,
+//! that can be minutes after events flow again.
+//!
+//! The server also spills what it decodes again after a reconnect, and a transaction that reaches
+//! `logical_decoding_work_mem` in the middle of a TOAST value. `spill_bytes` in `pg_stat_replication_slots` shows both.
 
 mod reassembled;
 

@@ -2,6 +2,10 @@
 //!
 //! Each new client costs the brokers a login and a producer ID, which they remember for a day. So a single burst adds
 //! no client, and the pool shrinks only when one client has been enough for a while.
+//!
+//! The pool also returns to one client when a broker rejects a record, the replication stream ends, a partition
+//! acknowledges nothing for five seconds, a certificate or password is renewed, or a topic's number of partitions
+//! changes. It adds no client while the relay stops, or while a broker throttles it.
 
 use std::time::Duration;
 
