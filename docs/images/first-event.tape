@@ -2,7 +2,7 @@
 Set Shell bash
 Set FontSize 15
 Set Width 1000
-Set Height 660
+Set Height 520
 Set Padding 16
 Set Framerate 10
 Set TypingSpeed 25ms
@@ -19,9 +19,8 @@ Sleep 2s
 Type `psql -q $DATABASE_URL -c "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', '42', 'OrderPlaced', '1999')"`
 Enter
 Wait+Screen /outbox.event.order/
-Sleep 3s
+Sleep 6s
+Hide
 Enter
-Type "walpost status; kill %1"
+Type "kill %1"
 Enter
-Wait+Screen /healthy/
-Sleep 4s

@@ -2,16 +2,18 @@
 
 pub(crate) mod download;
 mod recording;
+mod screenshot;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use walpost_testkit::servers::{Scratch, Tool};
+use walpost_testkit::servers::{Need, Scratch, Tool};
 
-use crate::cargo::workspace;
+use crate::cargo::{run_cargo, workspace};
 use crate::files::{copy, output_of, read, write};
+use crate::packages::install;
 use crate::repository::Repository;
 
 /// The options of `cargo xtask docs`. The doc comments on the fields are their help text.
@@ -23,7 +25,7 @@ pub(crate) struct Options {
     /// First rewrite the download links, after a change of the repository's address or the version
     #[arg(long)]
     links: bool,
-    /// First record the README's terminal session again
+    /// First make the README's terminal session and screenshot again
     #[arg(long)]
     record: bool,
 }
@@ -33,12 +35,22 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         download::update_pages()?;
     }
     if options.record {
+        build_walpost()?;
         recording::record()?;
+        screenshot::take()?;
     }
     let site = std::path::absolute(options.out.clone().unwrap_or_else(|| workspace().join("target/manual")))?;
     build(&site)?;
     say!("==> Wrote the manual; open {}", site.join("index.html").display());
     Ok(())
+}
+
+/// Builds the binary that the pictures show, and installs what they need.
+fn build_walpost() -> Result<()> {
+    install(&[Need::Build, Need::Chromium, Need::Postgres, Need::Kafka])?;
+    // With the integration tests, cargo selects the features of `cargo xtask test`, and so reuses that build.
+    let targets = ["--profile", "test", "--workspace", "--test", "integration", "--bin", "walpost"];
+    run_cargo(&[&["build", "--locked"][..], &targets].concat(), &[])
 }
 
 /// Builds the site in a directory, which must be empty unless it holds an earlier site.

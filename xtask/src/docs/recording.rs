@@ -3,18 +3,13 @@
 use std::env;
 
 use anyhow::{Context as _, Result};
-use walpost_testkit::servers::{Need, Postgres, Scratch, Tool};
+use walpost_testkit::servers::{Postgres, Scratch, Tool};
 
-use crate::cargo::{run_cargo, target_directory, workspace};
+use crate::cargo::{target_directory, workspace};
 use crate::files::output_of;
-use crate::packages::install;
 
 pub(super) fn record() -> Result<()> {
     say!("==> Recording the terminal session");
-    install(&[Need::Build, Need::Chromium, Need::Postgres])?;
-    // With the integration tests, cargo selects the features of `cargo xtask test`, and so reuses that build.
-    let targets = ["--profile", "test", "--workspace", "--test", "integration", "--bin", "walpost"];
-    run_cargo(&[&["build", "--locked"][..], &targets].concat(), &[])?;
     let postgres = Postgres::start()?;
     postgres.psql("postgres", "CREATE DATABASE shop")?;
 
