@@ -15,8 +15,8 @@ const INTRODUCTION: &str = "\
 walpost publishes the same topic, key, value and headers as Debezium's PostgreSQL connector with the Outbox Event
 Router, except in the cases that [Record format and differences](compatibility.md) describes.
 This page lists the deliberate differences, and how walpost supports each
-Debezium option. It describes Debezium 3.7.1 with its default settings. The record format is that of 3.6.1, and
-[a few cases differ in 3.7](compatibility.md#differences-from-later-versions).
+Debezium option. It describes Debezium 3.8.0 with its default settings. The record format is that of 3.6.1, and
+[some cases differ in later versions](compatibility.md#differences-from-later-versions).
 
 `walpost import debezium` uses the same tables to convert a connector's configuration into a walpost.toml.
 [handover.md](handover.md) explains how to migrate and how to roll back.
@@ -41,7 +41,7 @@ The versions column shows which Debezium versions have the option, starting from
     | resumes at a commit, and identifies a row by its transaction and its position in it \
     | no row is lost, however it was written |
 | slot was advanced or recreated \
-    | can continue without reporting the gap, unless `offset.mismatch.strategy` is `trust_offset` (since 3.4) \
+    | continues, unless `offset.mismatch.strategy` is `trust_offset` (since 3.4). Since 3.8, it logs a warning \
     | refuses to start, and says what to do \
     | data loss must not go unnoticed |
 | snapshot \

@@ -12,7 +12,7 @@ pub struct Version {
 
 impl Version {
     /// The latest version that the importer knows.
-    pub const CURRENT: Self = Self::new(3, 7);
+    pub const CURRENT: Self = Self::new(3, 8);
     /// The last version with `database.server.name`.
     pub const LAST_WITH_SERVER_NAME: Self = Self::new(1, 9);
     /// The first version that sends context headers.

@@ -24,6 +24,8 @@ pub(super) const TABLES: Group = Group {
             "walpost only publishes tables that have an `[[outbox]]` section.";
         "table.ignore.builtin", "true", "0.9" .. "", Needless:
             "walpost only publishes tables that have an `[[outbox]]` section.";
+        "table.filter.excluded.cache.size", "0", "3.8" .. "", Needless:
+            "walpost only publishes tables that have an `[[outbox]]` section.";
         "column.include.list", "", "1.3" .. "", Needless:
             "walpost only publishes the columns that the router's options name.";
         "column.exclude.list", "", "1.3" .. "", Needless:
@@ -154,6 +156,7 @@ pub(super) const SIGNALS: Group = Group {
     entries: entries! {
         "signal.data.collection", "", "1.5" .. "", Needless:
             "walpost has no signals. You can remove this table from the publication.";
+        "signal.data.collection.validation.enabled", "false", "3.8" .. "", Needless: "walpost has no signals.";
         "signal.enabled.channels", "source", "2.3" .. "", Needless: "walpost has no signals.";
         "signal.*", "", "2.3" .. "", Needless: "walpost has no signals.";
         "notification.enabled.channels", "", "2.3" .. "", Needless:

@@ -31,6 +31,8 @@ pub(super) const DATABASE: Group = Group {
         "database.initial.statements", "", "0.9" .. "", Cannot:
             "walpost's sessions need no setup. To change a setting, use `options` in the URL or ALTER ROLE … SET.";
         "database.query.timeout.ms", "600000", "2.7" .. "", Better: "every statement has its own timeout.";
+        "database.shutdown.drain.timeout.ms", "0", "3.8" .. "", Better:
+            "walpost resumes at its checkpoint when the server is back, so a shutdown loses no row.";
         "database.server.name", "", "0.9" .. "1.9", Same: "the old name of topic.prefix.";
         "database.history", "", "0.9" .. "1.9", Needless: "the PostgreSQL connector never had a schema history.";
         "database.history.*", "", "0.9" .. "1.9", Needless: "the PostgreSQL connector never had a schema history.";
@@ -94,6 +96,8 @@ pub(super) const SLOT: Group = Group {
         "internal.slot.seek.to.known.offset.on.start", "false", "2.5" .. "", Better:
             "walpost compares the slot with the checkpoint at every start, and refuses to start if there could be a \
              gap.";
+        "wal.search.warning.interval.ms", "60000", "3.8" .. "", Needless:
+            "walpost resumes at a commit, and does not search the WAL for its position.";
         "internal.create.slot.command.timeout", "90", "3.0" .. "", Needless: "the slot already exists.";
         "xmin.fetch.interval.ms", "0", "0.9" .. "", Needless: "records do not contain the slot's xmin.";
         "message.prefix.include.list", "", "1.8" .. "", Better:
