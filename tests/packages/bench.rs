@@ -59,7 +59,8 @@ fn small_run_reports_every_metric_of_every_workload() {
     walpost_bench::run(&Options::from_arguments(arguments).unwrap()).unwrap();
 
     let read = |file: &str| fs::read_to_string(out.path().join(file)).unwrap();
-    let (page, report) = (read("benchmarks.md"), read("benchmarks/figures.json").parse::<Value>().unwrap());
+    let page = read("benchmarks.md") + &read("database.md");
+    let report: Value = read("benchmarks/figures.json").parse().unwrap();
     let is_14 = page.contains("| PostgreSQL | 14.");
     for (name, contestants, figures) in WORKLOADS.iter().filter(|(name, ..)| *name != "shards" || !is_14) {
         let mode = if name.starts_with("poll-") { &report["polling"] } else { &report };
@@ -89,7 +90,7 @@ fn small_run_reports_the_growth_of_every_shape() {
     let out = Scratch::new("bench").unwrap();
     let arguments = ["--scale=0.001", "--only=growth", "--walpost", &WALPOST, "--out", out.path().to_str().unwrap()];
     walpost_bench::run(&Options::from_arguments(arguments).unwrap()).unwrap();
-    let page = fs::read_to_string(out.path().join("benchmarks.md")).unwrap();
+    let page = fs::read_to_string(out.path().join("database.md")).unwrap();
     for heading in ["12 → 120 adopted partitions", "12 → 120 tenants of a pattern", "12 → 120 deferred rows"] {
         assert!(page.contains(&format!("| {heading} | statements | buffers | MB of a backend |")), "{page}");
     }

@@ -1,6 +1,6 @@
-//! Holds the results of a run, and writes them as JSON, a page and charts.
+//! Holds the results of a run, and writes them as JSON, pages and charts.
 //!
-//! The page and the charts depend only on the JSON, so they can be rendered again without measuring.
+//! The pages and the charts depend only on the JSON, so they can be rendered again without measuring.
 
 mod chart;
 mod cluster;
@@ -33,6 +33,7 @@ use destinations::Destinations;
 use further::Further;
 use growth::Growth;
 pub(crate) use metric::{Measurements, Metric, milliseconds};
+use page::Page;
 use polling::Polling;
 use serde::{Deserialize, Serialize};
 use spread::Spread;
@@ -45,8 +46,7 @@ use crate::testbed::Testbed;
 use crate::workload::{Task, Workload};
 use crate::{Options, machine, workspace};
 
-const PAGE: &str = "benchmarks.md";
-/// The directory next to the page that holds the JSON and the charts.
+/// The directory next to the pages that holds the JSON and the charts.
 const DIRECTORY: &str = "benchmarks";
 const FIGURES: &str = "figures.json";
 
@@ -199,7 +199,7 @@ impl Report {
         serde_json::from_str(&read(path)?).with_context(|| format!("{} is not a valid {FIGURES}", path.display()))
     }
 
-    /// Writes the JSON, the charts and the page, replacing earlier ones. The page's prose is copied from `docs`.
+    /// Writes the JSON, the charts and the pages, replacing earlier ones. The pages' prose is copied from `docs`.
     pub(crate) fn write(&self, out: &Path) -> Result<()> {
         let directory = out.join(DIRECTORY);
         fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
@@ -214,7 +214,11 @@ impl Report {
                 None => {}
             }
         }
-        write(&out.join(PAGE), &page::fill(&read(&workspace().join("docs").join(PAGE))?, self)?)
+        for page in Page::ALL {
+            let published = read(&workspace().join("docs").join(page.file()))?;
+            write(&out.join(page.file()), &page.fill(&published, self)?)?;
+        }
+        Ok(())
     }
 
     fn contest(&self, workload: Workload) -> Option<&Contest> {
@@ -320,8 +324,10 @@ mod tests {
         let remedy = "is stale; run: cargo xtask bench --render docs/benchmarks/figures.json --publish";
         let docs = workspace().join("docs");
         let report = Report::read(&docs.join(DIRECTORY).join(FIGURES)).unwrap();
-        let page = read(&docs.join(PAGE)).unwrap();
-        assert!(page::fill(&page, &report).unwrap() == page, "{PAGE} {remedy}");
+        for page in Page::ALL {
+            let text = read(&docs.join(page.file())).unwrap();
+            assert!(page.fill(&text, &report).unwrap() == text, "{} {remedy}", page.file());
+        }
         for chart in chart::ALL {
             let drawn = chart.draw(&report).map(|drawing| drawing.to_string());
             assert!(read(&docs.join(DIRECTORY).join(chart.file)).ok() == drawn, "{} {remedy}", chart.file);

@@ -1,13 +1,14 @@
-//! Renders the generated part of `docs/benchmarks.md`.
+//! Renders the generated parts of the manual's pages.
 
 use std::collections::BTreeSet;
-use std::{fmt, iter};
+use std::fmt::{self, Write as _};
+use std::iter;
 
 use anyhow::{Context as _, Result};
 
 use super::spread::Spread;
 use super::summary::Summary;
-use super::{Contest, DIRECTORY, FIGURES, Metric, PAGE, Report, chart};
+use super::{Contest, DIRECTORY, FIGURES, Metric, Report, chart};
 use crate::contestant::Contestant;
 use crate::workload::{Task, Workload};
 
@@ -17,27 +18,55 @@ const RATIO: (&str, &str) = (
     "events/s or longest wait relative to pg_recvlogical in the same round; for shards and `table`, to one relay; over a network, to the faster Debezium",
 );
 
-/// Returns the page with the report between its markers.
-pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
-    let sections = [
-        ("summary", Summary(report).to_string()),
-        ("results", report.to_string()),
-        ("cluster results", or_command(report.cluster.as_ref(), "--only cluster --peers")),
-        ("polling results", or_command(report.polling.as_ref(), "--only poll --peers")),
-        ("further results", or_command(report.further.as_ref(), "--only WORKLOAD --peers")),
-        ("destinations results", or_command(report.destinations.as_ref(), "--only destinations --peers")),
-        ("contracts results", or_command(report.contracts.as_ref(), "--only contracts")),
-        ("database results", or_command(report.database.as_ref(), "--only database")),
-        ("growth results", or_command(report.growth.as_ref(), "--only growth")),
-        ("soak results", or_command(report.soak.as_ref(), "--only soak")),
-        ("fill results", or_command(report.fill.as_ref(), "--only fill")),
-        ("deferral results", or_command(report.deferral.as_ref(), "--only deferral")),
-    ];
-    let mut page = page.to_owned();
-    for (section, results) in sections {
-        page = replace(&page, section, &results)?;
+/// A page of the manual that has generated sections.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Page {
+    Benchmarks,
+    /// What walpost costs PostgreSQL.
+    Database,
+}
+
+impl Page {
+    pub(super) const ALL: [Self; 2] = [Self::Benchmarks, Self::Database];
+
+    pub(super) fn file(self) -> &'static str {
+        match self {
+            Self::Benchmarks => "benchmarks.md",
+            Self::Database => "database.md",
+        }
     }
-    Ok(page)
+
+    /// Returns the page's text with the report between its markers.
+    pub(super) fn fill(self, text: &str, report: &Report) -> Result<String> {
+        let sections = match self {
+            Self::Benchmarks => vec![
+                ("summary", Summary(report).to_string()),
+                ("results", report.to_string()),
+                ("cluster results", or_command(report.cluster.as_ref(), "--only cluster --peers")),
+                ("polling results", or_command(report.polling.as_ref(), "--only poll --peers")),
+                ("other results", other_results(report)?),
+            ],
+            Self::Database => vec![
+                ("database results", or_command(report.database.as_ref(), "--only database")),
+                ("soak results", or_command(report.soak.as_ref(), "--only soak")),
+                ("growth results", or_command(report.growth.as_ref(), "--only growth")),
+            ],
+        };
+        let mut text = text.to_owned();
+        for (section, results) in sections {
+            text = self.replace(&text, section, &results)?;
+        }
+        Ok(text)
+    }
+
+    fn replace(self, text: &str, section: &str, results: &str) -> Result<String> {
+        let begin = &format!("<!-- Begin generated {section}. Do not edit. -->");
+        let end = &format!("<!-- End generated {section}. -->");
+        let missing = || format!("{} has no markers for the results; add `{begin}` and `{end}`", self.file());
+        let (before, rest) = text.split_once(begin).with_context(missing)?;
+        let (_, after) = rest.split_once(end).with_context(missing)?;
+        Ok(format!("{before}{begin}\n\n{results}{end}{after}"))
+    }
 }
 
 /// Returns a section's results, or else the command that measures them.
@@ -48,13 +77,22 @@ fn or_command(results: Option<&impl fmt::Display>, options: &str) -> String {
     }
 }
 
-fn replace(page: &str, section: &str, results: &str) -> Result<String> {
-    let begin = &format!("<!-- Begin generated {section}. Do not edit. -->");
-    let end = &format!("<!-- End generated {section}. -->");
-    let prose = page.split_once(begin).and_then(|(before, rest)| Some((before, rest.split_once(end)?.1)));
-    let (before, after) =
-        prose.with_context(|| format!("{PAGE} has no markers for the results; add `{begin}` and `{end}`"))?;
-    Ok(format!("{before}{begin}\n\n{results}{end}{after}"))
+/// Returns a section for each further group of workloads that has results.
+fn other_results(report: &Report) -> Result<String> {
+    let groups = [
+        ("Further workloads", report.further.as_ref().map(ToString::to_string)),
+        ("Other destinations", report.destinations.as_ref().map(ToString::to_string)),
+        ("Contracts", report.contracts.as_ref().map(ToString::to_string)),
+        ("Recovery from a lost slot", report.fill.as_ref().map(ToString::to_string)),
+        ("Deferred events", report.deferral.as_ref().map(ToString::to_string)),
+    ];
+    let mut sections = String::new();
+    for (title, results) in groups {
+        if let Some(results) = results {
+            write!(sections, "## {title}\n\n{results}")?;
+        }
+    }
+    Ok(sections)
 }
 
 /// Formats the report as Markdown.
@@ -144,14 +182,28 @@ pub(super) fn table(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::further::Further;
+
+    const BENCHMARKS: &str = include_str!("../../../../docs/benchmarks.md");
+    const DATABASE: &str = include_str!("../../../../docs/database.md");
 
     #[test]
     fn replaces_results_and_keeps_prose() {
-        let published = include_str!("../../../../docs/benchmarks.md");
-        let page = format!("before\n{}after\n", published.replace("Do not edit. -->", "Do not edit. -->\nSTALE"));
-        let page = fill(&page, &Report::default()).unwrap();
-        assert!(page.starts_with("before\n") && page.ends_with("\nafter\n") && !page.contains("STALE"), "{page}");
-        assert!(page.contains("run `cargo xtask bench --only soak`"), "{page}");
-        assert!(fill("<!-- Begin generated results. Do not edit. -->", &Report::default()).is_err());
+        for (page, published, command) in
+            [(Page::Benchmarks, BENCHMARKS, "--only poll --peers"), (Page::Database, DATABASE, "--only soak")]
+        {
+            let text = format!("before\n{}after\n", published.replace("Do not edit. -->", "Do not edit. -->\nSTALE"));
+            let text = page.fill(&text, &Report::default()).unwrap();
+            assert!(text.starts_with("before\n") && text.ends_with("\nafter\n") && !text.contains("STALE"), "{text}");
+            assert!(text.contains(&format!("run `cargo xtask bench {command}`")), "{text}");
+            assert!(page.fill("<!-- Begin generated results. Do not edit. -->", &Report::default()).is_err());
+        }
+    }
+
+    #[test]
+    fn further_workloads_have_a_section_only_with_results() {
+        assert_eq!(other_results(&Report::default()).unwrap(), "");
+        let report = Report { further: Some(Further::default()), ..Report::default() };
+        assert!(other_results(&report).unwrap().starts_with("## Further workloads\n\nMeasured with"));
     }
 }

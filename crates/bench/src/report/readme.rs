@@ -1,7 +1,7 @@
 //! Tests that the README quotes the published results. Its figures are rounded to two significant digits.
 
 use super::{Contest, DIRECTORY, FIGURES, Metric, Report, number, read};
-use crate::contestant::Contestant::{self, DebeziumTuned, Kafka, Poll, Textbook, TextbookParallel};
+use crate::contestant::Contestant::{self, DebeziumTuned, ExactlyOnce, Kafka, Poll, Textbook, TextbookParallel};
 use crate::workload::{Task, Workload};
 use crate::workspace;
 
@@ -44,22 +44,12 @@ fn cluster_backlog(report: &Report) -> &Contest {
     cluster(report).find(|contest| matches!(contest.task, Task::Drain(_))).unwrap()
 }
 
-fn cluster_at_steady_load(report: &Report, round_trip_ms: u32) -> &Contest {
-    let is_steady = |contest: &Contest| matches!(contest.task, Task::Steady(pace) if pace.per_transaction == 1);
+fn cluster_under_load(report: &Report, round_trip_ms: u32, per_transaction: u32) -> &Contest {
+    let has_load =
+        |contest: &Contest| matches!(contest.task, Task::Steady(pace) if pace.per_transaction == per_transaction);
     cluster(report)
-        .find(|contest| is_steady(contest) && contest.network.unwrap().round_trip_ms == round_trip_ms)
+        .find(|contest| has_load(contest) && contest.network.unwrap().round_trip_ms == round_trip_ms)
         .unwrap()
-}
-
-/// Describes how walpost's latency differs from Debezium's at both steady loads, in steps of five percent.
-fn latency_difference(report: &Report, metric: Metric) -> String {
-    let [far, near] = [10, 2].map(|round_trip_ms| {
-        let ratio = cluster_at_steady_load(report, round_trip_ms).ratio(Kafka, DebeziumTuned, metric).unwrap();
-        ((ratio.median - 1.0) * 20.0).round() * 5.0
-    });
-    assert!(far * near > 0.0, "the loads differ in direction ({far}% and {near}%), so the README must name each");
-    let direction = if far < 0.0 { "lower" } else { "higher" };
-    format!("{} to {}% {direction}", far.abs().min(near.abs()), far.abs().max(near.abs()))
 }
 
 #[test]
@@ -71,70 +61,59 @@ fn figures_come_from_one_run() {
 }
 
 #[test]
-fn headline_has_the_published_ratios() {
+fn headline_has_the_published_ratio_and_peer() {
     let report = published();
     let singles = report.contest(Workload::Singles).unwrap();
-    let warm_rate = |contestant| median(singles, contestant, Metric::SecondHalfPerSecond);
-    let one_broker = rounded(warm_rate(Kafka) / warm_rate(DebeziumTuned));
-    assert_readme_says(&format!("one Kafka broker {one_broker} times as fast, in a tenth of the memory"));
-    assert!(10.0 * median(singles, Kafka, Metric::PeakMb) <= median(singles, DebeziumTuned, Metric::PeakMb));
-
-    let backlog = cluster_backlog(&report);
-    let three_brokers = rounded(backlog.ratio(Kafka, DebeziumTuned, Metric::EventsPerSecond).unwrap().median);
-    assert_readme_says(&format!("it is {three_brokers} times as fast"));
-
-    assert_readme_says(&format!("median latency is {}", latency_difference(&report, Metric::P50Ms)));
-    assert_readme_says(&format!("99th percentile is {}", latency_difference(&report, Metric::P99Ms)));
+    let rate = |contestant| median(singles, contestant, Metric::SecondHalfPerSecond);
+    let ratio = rounded(rate(Kafka) / rate(DebeziumTuned));
+    let (_, jar) = report.peer.as_ref().unwrap().split_once("debezium-connector-postgres-").unwrap();
+    let (version, _) = jar.split_once(".Final").unwrap();
+    assert_readme_says(&format!("one Kafka broker {ratio} times as fast as a tuned Debezium {version}."));
 }
 
 #[test]
-fn bulk_load_has_the_published_waits() {
+fn table_of_wal_mode_has_the_published_figures() {
     let report = published();
-    let bulk_load = report.contest(Workload::BulkLoad).unwrap();
-    let ours = figure(bulk_load, Kafka, Metric::LongestWaitSeconds);
-    let theirs = figure(bulk_load, DebeziumTuned, Metric::LongestWaitSeconds);
-    assert_readme_says(&format!("{ours} seconds against {theirs}."));
+    let singles = report.contest(Workload::Singles).unwrap();
+    let steady = cluster_under_load(&report, 2, 1);
+    let rows = [
+        ("backlog, one broker", singles, Metric::SecondHalfPerSecond, ""),
+        ("Peak memory for that backlog", singles, Metric::PeakMb, " MB"),
+        ("backlog, three brokers", cluster_backlog(&report), Metric::EventsPerSecond, ""),
+        ("events/s, one broker", report.contest(Workload::Latency).unwrap(), Metric::P50Ms, " ms"),
+        ("events/s, three brokers", steady, Metric::P50Ms, " ms"),
+        ("99th percentile at that load", steady, Metric::P99Ms, " ms"),
+        ("bursts, three brokers", cluster_under_load(&report, 10, 50), Metric::P99Ms, " ms"),
+    ];
+    for (label, contest, metric, unit) in rows {
+        let ours = figure(contest, Kafka, metric);
+        let theirs = figure(contest, DebeziumTuned, metric);
+        assert_readme_says(&format!("{label} | {ours}{unit} | {theirs}{unit} |"));
+    }
 }
 
 #[test]
-fn comparison_has_the_published_rates_and_memory() {
+fn table_of_poll_mode_has_the_published_figures() {
     let report = published();
-    let singles = report.contest(Workload::Singles).unwrap();
     let drain = polling(&report, Workload::PollDrain);
     assert_readme_says(&format!(
-        "| {}, or {} when it polls | {}, tuned | Not measured | [{}, or {} with four workers]",
-        figure(singles, Kafka, Metric::SecondHalfPerSecond),
+        "| {} | {}, or {} with four workers",
         figure(drain, Poll, Metric::SecondHalfPerSecond),
-        figure(singles, DebeziumTuned, Metric::SecondHalfPerSecond),
         figure(drain, Textbook, Metric::SecondHalfPerSecond),
         figure(drain, TextbookParallel, Metric::SecondHalfPerSecond),
     ));
-    assert_readme_says(&format!(
-        "| {} MB, or {} MB when it polls | {} MB, tuned |",
-        figure(singles, Kafka, Metric::PeakMb),
-        figure(drain, Poll, Metric::PeakMb),
-        figure(singles, DebeziumTuned, Metric::PeakMb),
-    ));
-    let replicated = figure(cluster_backlog(&report), Kafka, Metric::PeakMb);
-    assert_readme_says(&format!("With three brokers, its peak memory is {replicated} MB"));
+    let latency = polling(&report, Workload::PollLatency);
+    let ours = figure(latency, Poll, Metric::P50Ms);
+    let theirs = figure(latency, Textbook, Metric::P50Ms);
+    assert_readme_says(&format!("500 events/s | {ours} ms | {theirs} ms |"));
 }
 
 #[test]
-fn comparison_has_the_published_latencies() {
+fn cost_of_exactly_once_has_the_published_latencies() {
     let report = published();
-    let wal = report.contest(Workload::Latency).unwrap();
-    let poll = polling(&report, Workload::PollLatency);
-    assert_readme_says(&format!(
-        "| {} ms, or {} ms when it polls | {} ms, tuned | Not measured | {} ms |",
-        figure(wal, Kafka, Metric::P50Ms),
-        figure(poll, Poll, Metric::P50Ms),
-        figure(wal, DebeziumTuned, Metric::P50Ms),
-        figure(poll, Textbook, Metric::P50Ms),
-    ));
-    let near = cluster_at_steady_load(&report, 2);
-    for (row, metric) in [("60 partitions", Metric::P50Ms), ("on those brokers", Metric::P99Ms)] {
-        let ours = figure(near, Kafka, metric);
-        let theirs = figure(near, DebeziumTuned, metric);
-        assert_readme_says(&format!("{row} | {ours} ms | {theirs} ms, tuned |"));
+    for contest in [report.contest(Workload::Latency).unwrap(), cluster_under_load(&report, 10, 1)] {
+        let without = figure(contest, Kafka, Metric::P50Ms);
+        let with = figure(contest, ExactlyOnce, Metric::P50Ms);
+        assert_readme_says(&format!("rises from {without} to {with} ms."));
     }
 }
