@@ -73,7 +73,7 @@ impl Case {
 
 impl Comparison {
     /// Formats the statements, the buffers and the memory in MB: each at both sizes, and their ratio.
-    pub(crate) fn cells(&self) -> [String; 3] {
+    fn cells(&self) -> [String; 3] {
         let cell = |value: fn(&Cost) -> f64| {
             let usual = value(&self.usual);
             let large = value(&self.large);

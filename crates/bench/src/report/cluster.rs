@@ -40,12 +40,18 @@ impl fmt::Display for Cluster {
             let contests = self.contests.iter().filter(|contest| results_of(contest) == results);
             table(f, &headings, contests.flat_map(contestant_rows))?;
         }
+        Ok(())
+    }
+}
+
+impl Cluster {
+    pub(super) fn environment(&self) -> Vec<(String, String)> {
         let mut facts = self.facts.clone();
         facts.retain(|(name, _)| ["date", "commit", "machine", "Kafka"].contains(&name.as_str()));
         if let Some(peer) = &self.peer {
             facts.push(("Debezium".to_owned(), peer.clone()));
         }
-        table(f, &["environment", "details"], facts.into_iter().map(|(name, fact)| vec![name, fact]))
+        facts
     }
 }
 

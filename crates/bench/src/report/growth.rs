@@ -3,7 +3,9 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use walpost_testkit::cost::{Cost, Work};
 
+use super::number;
 use super::page::table;
 use crate::growth::{Case, Comparison};
 
@@ -20,8 +22,14 @@ pub(super) struct Growth {
 impl fmt::Display for Growth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Measured with `{}` in {} minutes.\n", self.command, self.minutes)?;
-        for (case, comparisons) in &self.cases {
-            table(f, &[&case.to_string(), "statements", "buffers", "MB of a backend"], comparisons.iter().map(row))?;
+        self.table_of(f, "statements", |cost| cost.statements)?;
+        self.table_of(f, "buffers", |cost| cost.buffers)?;
+        if let Some(bytes) = self.comparisons().map(|comparison| comparison.large.backend_bytes).max() {
+            writeln!(
+                f,
+                "No backend had more than {} MB of private memory.\n",
+                number(bytes.div_ceil(1_000_000) as f64, 0)
+            )?;
         }
         let mut facts = Vec::new();
         for (name, fact) in &self.facts {
@@ -36,8 +44,38 @@ impl fmt::Display for Growth {
     }
 }
 
-fn row(comparison: &Comparison) -> Vec<String> {
-    let mut cells = vec![comparison.work.to_string()];
-    cells.extend(comparison.cells());
-    cells
+impl Growth {
+    fn comparisons(&self) -> impl Iterator<Item = &Comparison> {
+        self.cases.iter().flat_map(|(_, comparisons)| comparisons)
+    }
+
+    /// Writes one count as a table, with a row for each case and a column for each kind of work.
+    fn table_of(&self, f: &mut fmt::Formatter<'_>, name: &str, count: fn(&Cost) -> u64) -> fmt::Result {
+        let mut columns: Vec<Work> = Vec::new();
+        for comparison in self.comparisons() {
+            if !columns.contains(&comparison.work) {
+                columns.push(comparison.work);
+            }
+        }
+        let mut rows = Vec::new();
+        for (case, comparisons) in &self.cases {
+            let mut cells = vec![case.to_string()];
+            for work in &columns {
+                let comparison = comparisons.iter().find(|comparison| comparison.work == *work);
+                cells.push(comparison.map(|comparison| cell(comparison, count)).unwrap_or_default());
+            }
+            rows.push(cells);
+        }
+        let titles: Vec<String> = columns.iter().map(Work::to_string).collect();
+        let mut headings = vec![name];
+        headings.extend(titles.iter().map(String::as_str));
+        table(f, &headings, rows.into_iter())
+    }
+}
+
+/// Formats the count at the large size, and its ratio to that at the usual size.
+fn cell(comparison: &Comparison, count: fn(&Cost) -> u64) -> String {
+    let usual = count(&comparison.usual) as f64;
+    let large = count(&comparison.large) as f64;
+    format!("{} ({}×)", number(large, 0), number(large / usual, 1))
 }

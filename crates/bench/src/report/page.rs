@@ -42,8 +42,8 @@ impl Page {
             Self::Benchmarks => vec![
                 ("summary", Summary(report).to_string()),
                 ("results", report.to_string()),
-                ("cluster results", or_command(report.cluster.as_ref(), "--only cluster --peers")),
-                ("polling results", or_command(report.polling.as_ref(), "--only poll --peers")),
+                ("cluster results", cluster_results(report)),
+                ("polling results", polling_results(report)),
                 ("other results", other_results(report)?),
             ],
             Self::Database => vec![
@@ -77,6 +77,51 @@ fn or_command(results: Option<&impl fmt::Display>, options: &str) -> String {
     }
 }
 
+fn cluster_results(report: &Report) -> String {
+    let results = report.cluster.as_ref().map(|cluster| {
+        let differences = report.differences(cluster.environment());
+        format!("{cluster}{differences}")
+    });
+    or_command(results.as_ref(), "--only cluster --peers")
+}
+
+fn polling_results(report: &Report) -> String {
+    let results = report.polling.as_ref().map(|polling| {
+        let differences = report.differences(polling.environment());
+        format!("{polling}{differences}")
+    });
+    or_command(results.as_ref(), "--only poll --peers")
+}
+
+impl Report {
+    fn environment(&self) -> Vec<(String, String)> {
+        let mut facts = self.facts.clone();
+        if let Some(peer) = &self.peer {
+            facts.push(("Debezium".to_owned(), peer.clone()));
+        }
+        facts
+    }
+
+    /// Returns the facts of a section that the page has not stated with the first results.
+    fn differences(&self, mut facts: Vec<(String, String)>) -> Differences {
+        let stated = self.environment();
+        facts.retain(|fact| !stated.contains(fact));
+        Differences(facts)
+    }
+}
+
+struct Differences(Vec<(String, String)>);
+
+impl fmt::Display for Differences {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let rows = self.0.iter().map(|(name, fact)| vec![name.clone(), fact.clone()]);
+        table(f, &["environment, where it differs", "details"], rows)
+    }
+}
+
 /// Returns a section for each further group of workloads that has results.
 fn other_results(report: &Report) -> Result<String> {
     let groups = [
@@ -102,7 +147,7 @@ impl fmt::Display for Report {
         writeln!(f, "## Results\n")?;
         writeln!(f, "Measured with `{command}` in {minutes} minutes.")?;
         writeln!(f, "[{FIGURES}]({DIRECTORY}/{FIGURES}) has the raw results of every round.\n")?;
-        let facts = self.facts.iter().cloned().chain(self.peer.clone().map(|peer| ("Debezium".to_owned(), peer)));
+        let facts = self.environment().into_iter();
         table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name, fact]))?;
         for chart in chart::ALL.iter().filter(|chart| chart.draw(self).is_some()) {
             writeln!(f, "![{}]({DIRECTORY}/{})\n", chart.title, chart.file)?;

@@ -32,6 +32,14 @@ pub(super) struct Polling {
 }
 
 impl Polling {
+    pub(super) fn environment(&self) -> Vec<(String, String)> {
+        let mut facts = self.facts.clone();
+        if let Some(peer) = &self.peer {
+            facts.push(("namastack".to_owned(), peer.clone()));
+        }
+        facts
+    }
+
     fn contest(&self, workload: Workload) -> Option<&Contest> {
         self.contests.iter().find(|contest| contest.workload == workload)
     }
@@ -49,8 +57,6 @@ impl Polling {
 impl fmt::Display for Polling {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Measured with `{}`.\n", self.command)?;
-        let facts = self.facts.iter().cloned().chain(self.peer.clone().map(|peer| ("namastack".to_owned(), peer)));
-        table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name, fact]))?;
         let metrics = [Metric::EventsPerSecond, Metric::SecondHalfPerSecond];
         let rows = COMPARISONS.iter().filter_map(|&(name, ours, theirs, baseline)| {
             let [whole, second_half] = metrics.map(|metric| self.ratio(ours, theirs, baseline, metric));
