@@ -13,7 +13,7 @@
 //! Nothing is supervised: a server that has exited stays down until the test restarts it.
 
 mod account;
-#[cfg(feature = "clients")]
+#[cfg(feature = "browser")]
 mod browser;
 mod buildah;
 mod cache;
@@ -49,7 +49,7 @@ mod versions;
 mod wait;
 
 pub use account::{is_root, temporary_folder};
-#[cfg(feature = "clients")]
+#[cfg(feature = "browser")]
 pub use browser::Browser;
 pub use buildah::{Buildah, Container};
 pub use cache::services_folder;
