@@ -14,7 +14,7 @@
 //!
 //! # Order and identity
 //!
-//! A backfill is ordered by columns; see [`Ordered`]. The rows of a gap are sorted by time; see [`gap`].
+//! A backfill is ordered by columns; see [`Ordered`]. The rows of a gap are sorted by time; see [`fill_scan`].
 //!
 //! A row's original LSN is unknown. So rows with the same time form one transaction, whose commit LSN is that time and
 //! whose timeline is 0, which no server uses. A filled row is therefore never mistaken for a streamed one. Ordinals

@@ -260,7 +260,9 @@ fn missed_rows_hint() -> Hint {
     Hint::new("to see how to send the missed rows, then run: ").walpost("status")
 }
 
-/// Like [`gap`], for a relay that has no slot and no checkpoint yet. No rows have been skipped, so no repair is needed.
+/// Like [`unpublished_outbox`], for a relay that has no slot and no checkpoint yet.
+///
+/// No rows have been skipped, so no repair is needed.
 #[must_use]
 pub fn unprepared(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<Finding> {
     let absent = first_unpublished(publications, subject)?;
