@@ -261,7 +261,8 @@ impl Driver {
             }
             Response::Swept(sweep) => {
                 if let Some(sweep) = sweep.as_ref().ok().filter(|sweep| sweep.released == 0) {
-                    self.poller.counted(sweep.dead, sweep.retrying);
+                    let held = self.database.held().outcomes();
+                    self.poller.counted(sweep.dead, sweep.retrying, &held);
                 }
                 self.poller.swept(sweep.ok().map(|sweep| sweep.released > 0), now);
             }

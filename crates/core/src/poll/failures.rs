@@ -45,8 +45,9 @@ impl Failures {
         self.retrying = retrying;
     }
 
-    /// Lowers each topic's count to the number of dead rows that exist. Rows that die and are replayed between two
-    /// sweeps never show as a decrease, and would otherwise keep their topic at its limit.
+    /// Lowers each topic's count to the number of dead rows in all topics, because a sweep does not count by topic.
+    /// Rows that die and are replayed between two sweeps never show as a decrease, and would otherwise keep their topic
+    /// at its limit.
     pub(super) fn forget_dead_beyond(&mut self, all_dead: u64) {
         for count in self.dead_by_topic.values_mut() {
             *count = all_dead.min(*count);

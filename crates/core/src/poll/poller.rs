@@ -202,13 +202,15 @@ impl Poller {
         self.publisher.open(topic);
     }
 
-    /// Unstable. Takes the table's numbers of dead and of retrying rows.
+    /// Unstable. Takes the table's numbers of dead and of retrying rows, and the outcomes that the driver holds because
+    /// their rows cannot be changed yet.
     #[doc(hidden)]
-    pub fn counted(&mut self, dead: u64, retrying: u64) {
+    pub fn counted(&mut self, dead: u64, retrying: u64, held: &[Outcomes]) {
         self.publisher.failures.counted(dead, retrying);
-        // A sweep and a write never overlap, so the table's count lacks only the outcomes that are still here.
+        // A sweep and a write never overlap, so the table's count lacks only the outcomes that are not stored yet.
+        let in_flight = self.publisher.batches.iter().map(|batch| &batch.outcomes);
         let mut all_dead = dead;
-        for outcomes in self.publisher.batches.iter().map(|batch| &batch.outcomes).chain(&self.unwritten) {
+        for outcomes in in_flight.chain(&self.unwritten).chain(held) {
             all_dead += outcomes.failed.iter().filter(|failed| failed.retry_after.is_none()).count() as u64;
         }
         self.publisher.failures.forget_dead_beyond(all_dead);
@@ -530,6 +532,8 @@ fn bucket_share(limit: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::diagnostics::label::EventLabel;
+    use crate::poll::Failed;
 
     /// Returns the size that the reads settle at while this many buckets fill their batches.
     fn batch_rows_with_backlog(buckets: u8, batch_growth: usize) -> usize {
@@ -565,6 +569,22 @@ mod tests {
         (1..BUCKETS).for_each(|bucket| poller.free(bucket, now));
         poller.read(Some(vec![full(0)]), now);
         assert_eq!(poller.bucket_limit().records, 500);
+    }
+
+    #[test]
+    fn dead_row_counts_toward_the_flood_limit_while_its_outcome_is_held() {
+        let mut poller = Poller::new(Settings::default(), 0, Moment::since_origin(Duration::ZERO));
+        let admits = |poller: &mut Poller| poller.publisher.failures.admit_dead("orders".into(), 1);
+        assert!(admits(&mut poller));
+
+        let label = EventLabel::default();
+        let dead = Failed { id: 1, attempts: 1, reason: String::new(), retry_after: None, label, version: None };
+        poller.counted(0, 0, &[Outcomes { failed: vec![dead], ..Outcomes::default() }]);
+        assert!(!admits(&mut poller));
+
+        // The row was stored and replayed between two sweeps.
+        poller.counted(0, 0, &[]);
+        assert!(admits(&mut poller));
     }
 
     #[test]

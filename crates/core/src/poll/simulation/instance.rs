@@ -158,7 +158,7 @@ impl Instance {
             }
             Response::Swept(sweep) => {
                 if let Some(Sweep { has_released: false, dead, retrying }) = sweep {
-                    self.poller.counted(dead, retrying);
+                    self.poller.counted(dead, retrying, &self.held);
                 }
                 self.poller.swept(sweep.map(|sweep| sweep.has_released), now);
             }
