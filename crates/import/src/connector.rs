@@ -82,6 +82,13 @@ pub fn import_for(
     let (version, version_reason) = detect_version(&options, version, deployment.version);
     let prefix = options.take("topic.prefix").or_else(|| options.take("database.server.name")).unwrap_or_default();
     let mut draft = Draft::default();
+    if version > Version::CURRENT {
+        draft.check(&format!(
+            "Debezium {version} is newer than {}, the latest version that this importer knows. Its defaults may \
+             differ, so compare the records with `walpost shadow`.",
+            Version::CURRENT
+        ));
+    }
     let mut worker =
         if connector.runtime == Runtime::Connect { everything.worker.clone() } else { OptionMap::default() };
     let encoding = encoding::take(&mut options, &worker, &mut draft);

@@ -308,6 +308,15 @@ fn defaults_depend_on_debezium_version() {
 }
 
 #[test]
+fn unknown_debezium_version_needs_a_review() {
+    let warns = |version: &str| {
+        let all = imported(&["documentation.json"], Some(version.parse().unwrap()));
+        all[0].toml.contains(&format!("# CHECK Debezium {version} is newer"))
+    };
+    assert!(warns("9.0") && !warns("3.8") && !warns("2.7"));
+}
+
+#[test]
 fn rejects_non_outbox_connectors() {
     let everything = read(&["several.json"]);
     let refused = everything
