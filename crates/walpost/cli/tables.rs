@@ -37,7 +37,7 @@ pub(super) struct NewConfig {
     /// Also publish the rows that the table already holds
     #[arg(long)]
     backfill: bool,
-    /// Write a file for poll mode [default: only if wal_level is not logical]
+    /// Write a file for poll mode [default: only without logical decoding]
     #[arg(long)]
     poll: bool,
 }

@@ -16,7 +16,7 @@ use crate::telemetry::{event_log, events};
 /// records fail at once.
 const FAILURE_LOG_LIMIT: u64 = 10;
 
-/// An event from any adapter, timer or signal except the sink. The sink's delivery reports go to `settle` instead.
+/// An event from any adapter, timer or signal except the sink. The sink's delivery reports go to `apply_reports`.
 pub(super) enum Report<E> {
     /// The source has added frames to the batch, or has failed.
     Frames(Result<(), E>),
