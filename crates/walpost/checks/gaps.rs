@@ -6,6 +6,7 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::table::has_rows;
 use walpost_postgres::admin::repair::{self, TracksCommits};
 use walpost_postgres::wal::temporary::unreadable::precedes_publication;
 
@@ -95,9 +96,23 @@ pub(crate) async fn unreadable_slot(context: &Context) -> Checked {
         return Ok(Vec::new());
     }
     let message = "the relay cannot read the slot any further, because its publication did not exist at that position";
-    let reset = Hint::new("to reset a development database, run: ").walpost("remove --accept-loss --yes");
-    let hint = new_slot_hint(context).await?.also(reset);
+    let mut hint = new_slot_hint(context).await?;
+    if are_outboxes_empty(context).await? {
+        hint = hint.also(Hint::new("to reset a development database, run: ").walpost("remove --accept-loss --yes"));
+    }
     Ok(vec![Finding::error(codes::SLOT_BEFORE_PUBLICATION, "source.slot", message, hint)])
+}
+
+/// Returns whether a reset would give up no row that the tables could still supply.
+async fn are_outboxes_empty(context: &Context) -> Result<bool, PostgresError> {
+    let sql = context.sql().await?;
+    for outbox in context.expanded().await?.outboxes().iter() {
+        // A table that the role cannot read may have rows.
+        if has_rows(sql, &outbox.table).await.unwrap_or(true) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 async fn new_slot_hint(context: &Context) -> Result<Hint, PostgresError> {
