@@ -95,7 +95,8 @@ pub(super) const VALUES: Group = Group {
         "sourceinfo.struct.maker", "", "2.3" .. "", Needless: "the router drops the source block.";
         "include.schema.changes", "true", "0.9" .. "", Needless:
             "the PostgreSQL connector never published schema changes.";
-        "include.schema.comments", "false", "1.8" .. "", Needless: "records contain no comments.";
+        "include.schema.comments", "false", "1.8" .. "", Needless:
+            "walpost's records contain no comments. Debezium 3.8 writes them into a schema's `doc`.";
         "provide.transaction.metadata", "false", "1.1" .. "", Cannot:
             "walpost only publishes outbox rows, not BEGIN and END records.";
         "transaction.metadata.factory", "", "2.7" .. "", Needless: "walpost does not publish BEGIN and END records.";
