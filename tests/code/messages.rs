@@ -69,6 +69,7 @@ fn every_finding_of_the_relay_is_passing_or_lasting() {
         "operations/monitoring/endpoint.rs",
         "operations/recovering/lost_slot/analysis.rs",
         "operations/checking/trial.rs",
+        "operations/checking/trial/",
         "set_up/review.rs",
         "set_up/plan/privileges.rs",
         "set_up/plan/publications.rs",
@@ -89,6 +90,7 @@ fn every_finding_of_the_relay_is_passing_or_lasting() {
         "poll_keys_blocked",
         "poll_rows_stuck",
         "slot_before_publication",
+        "slot_of_other_outbox",
         "slot_unreserved",
         "status_limited",
     ];
@@ -114,6 +116,7 @@ fn suggested_commands_come_from_hints() {
         "config_new/",
         "crates/import/",
         "set_up/script.rs",
+        "set_up/short_migration.rs",
         // SQL that stays in the database.
         "migrations/",
         "sql/",
@@ -143,7 +146,8 @@ fn only_released_functions_use_the_finding_that_is_text() {
 
 #[test]
 fn every_pointer_to_the_manual_works_without_a_clone() {
-    let pointers = find(r"walpost man --read ([\w#-]+)", &["tests"]);
+    // A word in capitals is a placeholder.
+    let pointers = find(r"walpost man --read (?![A-Z_]+\b)([\w#-]+)", &["tests"]);
     assert!(pointers.len() > 20, "{pointers:?}");
     for (reference, file) in pointers {
         let printed = Command::new(&*WALPOST).args(["man", "--read", &reference]).output().unwrap();
@@ -159,6 +163,8 @@ fn every_pointer_to_the_manual_works_without_a_clone() {
         "telemetry/page/",
         "bench/",
         "testkit/",
+        // A consumer has no walpost binary.
+        "crates/inbox/",
     ];
     assert_eq!(find(r"(docs/[\w-]+\.md)", &own), BTreeSet::new());
 }

@@ -52,7 +52,9 @@ UNION
 SELECT format('table %s: %s', name, pg_get_triggerdef(pg_trigger.oid))
 FROM relations JOIN pg_trigger ON tgrelid = relations.oid WHERE NOT relispartition AND NOT tgisinternal
 UNION
-SELECT concat_ws(' ', format('function %s: body %s', name, md5(prosrc)),
+-- Releases up to 0.5.0 call jsonb_exists by its operator, which some migration tools take for a parameter.
+SELECT concat_ws(' ', format('function %s: body %s', name,
+                             md5(regexp_replace(prosrc, 'jsonb_exists[(]headers, ([^)]+)[)]', 'headers ? \1', 'g'))),
                  CASE WHEN prosecdef THEN 'SECURITY DEFINER' END, proconfig)
 FROM functions
 UNION

@@ -45,6 +45,14 @@ const SINCE_15: [&str; 6] =
 /// The connector option that lists the outboxes.
 const INCLUDED: &str = "table.include.list";
 
+/// The router options that select a column, and walpost's own key for each.
+const OWN_KEYS: [(&str, &str); 4] = [
+    ("table.field.event.id", "id_column"),
+    ("table.field.event.key", "key_column"),
+    ("table.field.event.payload", "payload_column"),
+    ("route.by.field", "route_column"),
+];
+
 /// Options by name.
 pub(super) type Options = BTreeMap<String, String>;
 
@@ -186,7 +194,21 @@ impl Case {
         if let Some(difference) = difference_of(&case.name) {
             case.expect(difference);
         }
+        case.expect_own_keys();
         Ok(case)
+    }
+
+    /// A refusal names a router option only if the file has it, and otherwise walpost's own key for that column.
+    fn expect_own_keys(&mut self) {
+        let Some(words) = self.ours_expected.as_mut().and_then(|ours| ours.refuses_start.as_mut()) else { return };
+        for (option, key) in OWN_KEYS {
+            if self.router.contains_key(option) {
+                continue;
+            }
+            for word in words.iter_mut() {
+                *word = word.replace(option, key);
+            }
+        }
     }
 
     /// Replaces the recorded expectation with what walpost is known to do instead.
