@@ -36,6 +36,9 @@ const TICK: Duration = Duration::from_millis(500);
 const MIN_RECHECK_INTERVAL: Duration = Duration::from_secs(4);
 const MAX_RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Such a check reads all open entries of the DLQ. With many of them, it waits until it stays below this rate.
+const RECHECKED_ENTRIES_PER_SECOND: u64 = 1000;
+
 /// The instances of a rolling update differ for a while, which is only information.
 const UPDATE_TIME: Duration = Duration::from_mins(5);
 
@@ -181,11 +184,15 @@ impl Checker {
 
     fn is_recheck_due(&self, settings: &Settings) -> bool {
         let (before, checked_at) = self.waiting;
+        let waiting = Waiting::of(&self.status);
+        if checked_at.elapsed().as_secs() < waiting.open / RECHECKED_ENTRIES_PER_SECOND {
+            return false;
+        }
         if self.results.values().flatten().any(ends_by_itself) && checked_at.elapsed() >= MAX_RECHECK_INTERVAL {
             return true;
         }
         let can_wait = settings.is_polling() || can_defer(settings);
-        can_wait && Waiting::of(&self.status).needs_check(before) && checked_at.elapsed() >= MIN_RECHECK_INTERVAL
+        can_wait && waiting.needs_check(before) && checked_at.elapsed() >= MIN_RECHECK_INTERVAL
     }
 
     /// Shows within seconds that rows have begun or ceased to wait. The next round reports a failed query.
