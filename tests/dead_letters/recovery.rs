@@ -26,8 +26,7 @@ fn replay_changed_sends_corrected_rows_and_status_counts_open_entries() {
     wait_for_count(&rig, "state = 'waiting'", 201);
     let status = rig.call(&["status"]);
     status.assert_said(10, &["[rows_would_fail]"]);
-    let first = status.output.lines().next().unwrap();
-    assert!(first.contains("201") && first.contains("walpost dlq list"), "{}", status.output);
+    status.assert_said(10, &["status: … 2 events have failed", "199 events are parked", "walpost dlq list"]);
 
     rig.sql("UPDATE outbox SET aggregatetype = 'order', payload = 'new'; DELETE FROM outbox WHERE id = 201");
     rig.call(&["dlq", "replay", "--all", "--changed", "--yes"]).assert_success();

@@ -192,6 +192,8 @@ fn open_transaction_of_fenced_instance_stays_invisible() {
     network.pass();
     first.sigcont().unwrap();
     first.wait_for_log_since(lines, "[transaction_fenced]", LIMIT).unwrap();
+    // After a freeze of over ten seconds, the relay is live again only with its next heartbeat.
+    eventually("the relay to be live", || first.get("/livez", LIMIT).unwrap().status == 200);
     let holder = rig.walsender().unwrap();
     wait_until_unready(&first, "standing_by", &format!("process {holder}"));
     rig.insert("after", 0, 10);

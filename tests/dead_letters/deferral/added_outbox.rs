@@ -143,7 +143,7 @@ fn rows_of_the_migration_itself_are_deferred_even_if_the_server_streams_it() {
     let rows = insert("shipping", "a", &(1..=2000), 5);
     team.0.sql(Role::Owner, &format!("BEGIN;\n{migration}\n{rows};\nCOMMIT")).unwrap();
     team.await_open(2000);
-    team.call("explain --key 1").assert_said(0, &["pending … public.shipping"]);
+    team.call("explain --key 1").assert_said(0, &["deferred … public.shipping"]);
 }
 
 #[test]
