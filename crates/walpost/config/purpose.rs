@@ -1,6 +1,6 @@
 //! Lets a command run without the secrets that it does not use.
 //!
-//! Only the relay's user may be able to read the broker's password, while somebody on call needs `walpost status`. If
+//! Only the relay's user may be able to read the broker's password, while an on-call user needs `walpost status`. If
 //! a file or variable is missing in a part that the command has no use for, the configuration is read again without
 //! that part. [`Omitted`] records this, so that no command compares or stores a placeholder.
 

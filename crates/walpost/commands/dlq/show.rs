@@ -39,7 +39,7 @@ pub(super) fn lines(listed: &Listed, entry: &DeadLetter) -> Vec<Hint> {
     lines
 }
 
-/// Returns whether the row could not be routed, and a replay would use the stored copy unless it is told otherwise.
+/// Returns whether the row could not be routed, and a replay would use the stored copy without `--changed`.
 pub(super) fn may_need_correction(listed: &Listed, entry: &DeadLetter) -> bool {
     let is_unroutable = entry.record.is_none() && listed.state == "waiting" && listed.cause == "row";
     is_unroutable && entry.row.reference.is_none()
