@@ -56,7 +56,7 @@ section! {
     PROCESS_STUCK = "process_stuck" (Lasting): "The relay's event loop is not running. Restart it.",
         Advice::reason(Severity::Error, "The process is stuck", "no-relay-is-ready",
             "Restart the relay.");
-    RELAY_UNRESPONSIVE = "relay_unresponsive": "The relay accepts HTTP connections but does not answer. Restart it.";
+    RELAY_UNRESPONSIVE = "relay_unresponsive": "The relay does not answer on its HTTP port. If it runs, restart it.";
     SLOT_METRICS_FAILED = "slot_metrics_failed" (Lasting): "The query for the slot's metrics failed.",
         Advice::reason(Severity::Warning, "Slot metrics are stale", "slot-metrics-are-stale",
             "Run `walpost status`, and check that the relay's role can still open a new connection.");

@@ -55,9 +55,10 @@ async fn refresh(settings: &Settings, address: SocketAddr) -> Outcome {
 
 async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<Line>, CommandError> {
     let unavailable = |reason: &str| {
+        let problem = format!("[relay_unresponsive] the relay does not respond at {address} ({reason}); retrying");
         vec![
             Line::new("status", "unknown"),
-            Line::new("problem", format!("the relay does not respond at {address} ({reason}); retrying")),
+            Line::new("problem", problem),
             Line::new("hint", Hint::new("to check the database, run: ").walpost("status")),
         ]
     };
