@@ -91,7 +91,7 @@ fn small_run_reports_the_growth_of_every_shape() {
     let arguments = ["--scale=0.001", "--only=growth", "--walpost", &WALPOST, "--out", out.path().to_str().unwrap()];
     walpost_bench::run(&Options::from_arguments(arguments).unwrap()).unwrap();
     let page = fs::read_to_string(out.path().join("database.md")).unwrap();
-    for case in ["12 → 120 adopted partitions", "12 → 120 tenants of a pattern", "12 → 120 deferred rows"] {
+    for case in ["20 → 200 adopted partitions", "20 → 200 tenants of a pattern", "20 → 200 deferred rows"] {
         assert_eq!(page.matches(&format!("\n| {case} | ")).count(), 2, "statements and buffers: {page}");
     }
     assert_eq!(page.matches(" | `dlq drop --all` |\n").count(), 2, "{page}");

@@ -29,10 +29,10 @@ impl Cluster {
         let kubelet = Kubelet::start();
         kubelet.kubectl("create namespace test");
         kubelet.kubectl("label namespace test pod-security.kubernetes.io/enforce=restricted");
-        let values = json!({
+        let mut values = json!({
             "config": {
                 "source": { "mode": format!("{mode:?}"), "url": shop.url(Role::Relay) },
-                "outbox": [{ "table": "public.outbox", "topic": shop.topic("{route}") }],
+                "outbox": [{ "table": "public.outbox", "layout": "debezium", "topic": shop.topic("{route}") }],
                 "dead_letter": { "on_closed_route": "defer" },
                 "sink": { "kafka": { "bootstrap.servers": shop.kafka.bootstrap() } },
                 "log": { "format": "text" },
@@ -45,6 +45,9 @@ impl Cluster {
             "serviceAccount": { "create": true },
             "minReadySeconds": 0,
         });
+        if mode == Mode::Poll {
+            values["config"]["poll"] = json!({ "columns": { "id": "walpost_id" } });
+        }
         let mut cluster = Self { kubelet, shop, values, written: 0, is_writing: true };
         cluster.deploy("install --wait");
         cluster
@@ -157,11 +160,11 @@ fn poll_mode_survives_a_mistake_and_rolls_out_another_key() {
         cluster.assert_delivered();
     }
     // Both columns have the same value, so the order stays visible.
-    cluster.values["config"]["outbox"][0]["key_column"] = json!("event_type");
+    cluster.values["config"]["outbox"][0]["key_column"] = json!("type");
     let notes = cluster.deploy("upgrade --wait");
     assert!(notes.contains("helm rollback"), "{notes}");
     cluster.is_writing = false;
     cluster.job("wait").assert_success();
-    cluster.shop.configure(|config| config.outbox_key("key_column", "'event_type'")).unwrap();
+    cluster.shop.configure(|config| config.outbox_key("key_column", "'type'")).unwrap();
     cluster.assert_delivered();
 }

@@ -48,6 +48,8 @@ impl Stage {
     fn start(mut installation: Installation) -> Self {
         // This Prometheus sends no token.
         installation.values["secret"]["env"] = json!({});
+        // The delivery check expects no header but the ID.
+        installation.values["config"]["outbox"][0].as_object_mut().unwrap().remove("type_header").unwrap();
         installation.values["config"]["http"] = json!({ "stalled_after_ms": 2000 });
         installation.values["config"]["retry"] = json!({ "max_ms": 1000 });
         let release = installation.render();
