@@ -16,7 +16,7 @@ const LATENCY_METRICS: &[&str] = &["p50_ms", "p99_ms", "p999_ms", "written_per_s
 
 /// Each workload that does not need valgrind, with its number of contestants and the metrics that each must report.
 const WORKLOADS: &[(&str, usize, &[&str])] = &[
-    ("singles", 4, DRAIN_METRICS),
+    ("singles", 5, DRAIN_METRICS),
     ("fifties", 4, DRAIN_METRICS),
     ("2kb", 2, DRAIN_METRICS),
     ("20kb", 3, DRAIN_METRICS),
@@ -34,7 +34,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("other-wal-live", 1, &["cpu_percent", "slot_behind_seconds"]),
     ("network", 2, &["events_per_second", "peak_mb", "full_speed_ms"]),
     ("network-latency", 3, LATENCY_METRICS),
-    ("cluster", 2, &["p50_ms", "p99_ms", "clients", "broker_cpu_percent", "idle_cpu_percent"]),
+    ("cluster", 3, &["p50_ms", "p99_ms", "clients", "broker_cpu_percent", "idle_cpu_percent"]),
     ("contracts", 10, DRAIN_METRICS),
     ("deferral", 1, &["added_p99_ms", "backlog_ratio"]),
     ("database", 1, &["connections", "statements_per_second", "server_cpu_percent"]),

@@ -114,13 +114,13 @@ fn runbook_covers(entry: &str, code: &str) -> bool {
     reachable.any(|(_, text)| text.contains(&format!("`{code}`")))
 }
 
-/// Waits until the status page's headline is the one for this cause.
+/// Waits until the status page's first problem has this cause, and the page has that problem's level.
 #[track_caller]
 fn assert_headline(relay: &Relay, cause: &str) {
     let mut page = Value::Null;
     let shown = wait_until("the headline", LIMIT, || {
         page = relay.get("/status.json", LIMIT).unwrap().body.parse().unwrap();
-        page["problems"][0]["codes"][1] == cause && page["summary"] == page["problems"][0]["title"]
+        page["problems"][0]["codes"][1] == cause && page["level"] == page["problems"][0]["level"]
     });
     assert!(shown.is_ok(), "{:#}", page["problems"]);
 }
