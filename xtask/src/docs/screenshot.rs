@@ -37,7 +37,7 @@ const BAD_EVENT: &str = "
 
 pub(super) fn take() -> Result<()> {
     say!("==> Taking the screenshot of the status page");
-    let postgres = Postgres::builder().setting("max_slot_wal_keep_size", "10GB").start()?;
+    let postgres = Postgres::builder().setting("fsync", "on").setting("max_slot_wal_keep_size", "10GB").start()?;
     postgres.psql("postgres", "CREATE DATABASE shop")?;
     let kafka = Kafka::start()?;
     let address = format!("127.0.0.1:{}", free_port()?);
@@ -96,6 +96,7 @@ fn photograph_under_load(postgres: &Postgres, address: &str) -> Result<Vec<u8>> 
     let mut browser = Browser::start()?;
     let screen = json!({ "width": WIDTH, "height": 600, "deviceScaleFactor": 1.5, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", &screen)?;
+    browser.call("Emulation.setScrollbarsHidden", &json!({ "hidden": true }))?;
     wait_until("the status page", TIMEOUT, || std::net::TcpStream::connect(address).is_ok())?;
     browser.call("Page.navigate", &json!({ "url": format!("http://{address}/") }))?;
 
