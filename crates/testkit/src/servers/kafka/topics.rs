@@ -92,7 +92,16 @@ impl KafkaEndpoint {
                 .into_iter()
                 .try_for_each(|result| result.map(drop).map_err(|(_, code)| KafkaError::AdminOp(code)))?;
             wait_for(admin, |metadata| has_leaders(metadata, &expected))
-        })
+        })?;
+        // The brokers learn of the change one by one, and a producer may ask any of them.
+        for broker in self.bootstrap().split(',') {
+            let mut client = ClientConfig::new();
+            client.set("bootstrap.servers", broker);
+            wait_until(&format!("{broker} to know all partitions of {name}"), LIMIT, || {
+                partitions_of(&client, name).is_ok_and(|known| known >= partitions)
+            })?;
+        }
+        Ok(())
     }
 
     /// Replaces a topic's entire configuration. If it sets `max.message.bytes`, waits until every partition enforces
