@@ -213,8 +213,7 @@ fn unreachable(settings: &Settings, context: &Context) -> Finding {
         return Finding::parse(codes::KAFKA_LOGIN_FAILED, "brokers", &failure.reason).also(remedy);
     }
     if let Some(message) = context.login_failure() {
-        return Finding::parse(codes::KAFKA_LOGIN_FAILED, "brokers", &message)
-            .also("correct sasl.* or ssl.* under [sink.kafka]");
+        return Finding::parse(codes::KAFKA_LOGIN_FAILED, "brokers", &message);
     }
     let message = format!("cannot connect to Kafka at {servers}");
     let remedy = "start Kafka, or correct bootstrap.servers and security.protocol";

@@ -172,7 +172,7 @@ impl Context {
         [&connectivity.token_failure, &connectivity.rejection, &connectivity.cause].into_iter().find_map(Clone::clone)
     }
 
-    /// Returns a message with a code, if a login has failed since a broker last answered.
+    /// Returns a message with a code and a remedy, if a login has failed since a broker last answered.
     pub(crate) fn login_failure(&self) -> Option<String> {
         let connectivity = self.connectivity();
         let servers = &self.servers;
@@ -180,7 +180,8 @@ impl Context {
             return Some(format!("[kafka_token_unavailable] cannot log in to Kafka at {servers}: {cause}"));
         }
         let cause = connectivity.rejection.as_ref()?;
-        Some(format!("[kafka_login_failed] cannot log in to Kafka at {servers}: {cause}"))
+        let remedy = "correct sasl.* or ssl.* under [sink.kafka], or the user's credentials on the brokers";
+        Some(format!("[kafka_login_failed] cannot log in to Kafka at {servers}: {cause}; {remedy}"))
     }
 
     /// Returns why the client has no OAUTHBEARER token, with a remedy.
@@ -552,6 +553,14 @@ mod tests {
             assert!(failure.reason.contains("invalid credentials;"), "{failure}");
         }
         assert_eq!(after(&[first, down, again]).1, [ErrorKind::Rejected, ErrorKind::Known, ErrorKind::Known]);
+    }
+
+    #[test]
+    fn rejected_login_names_its_remedy() {
+        let context = Context::default();
+        context.connectivity().on_error(Code::Authentication, "invalid credentials");
+        let message = context.login_failure().unwrap();
+        assert!(message.contains("invalid credentials; correct sasl.* or ssl.* under [sink.kafka]"), "{message}");
     }
 
     #[test]
