@@ -61,7 +61,7 @@ fn backlog_of_small_transactions_stays_within_the_bound() {
              COMMIT;
          END LOOP; END $$"
     ));
-    let bound = stated("| Small transactions, a few partitions | {} MB") * MB;
+    let bound = stated("| Small transactions, a few Kafka partitions | {} MB") * MB;
     read_in_order(&rig, TRANSACTIONS * ROWS_EACH, LIMIT, rig.start_streaming(), bound);
 }
 
@@ -264,7 +264,7 @@ fn ten_thousand_keys_in_five_hundred_topics_keep_their_order() {
         assert_eq!(order[record.header("id").unwrap()], position.to_string(), "{:?}", record.key);
         *position += 1;
     }
-    assert_peak_within(&relay, stated("| 500 partitions | {} MB") * MB);
+    assert_peak_within(&relay, stated("| 500 Kafka partitions | {} MB") * MB);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 

@@ -45,5 +45,5 @@ fn backlog_for_five_hundred_replicated_partitions_stays_within_the_bound() {
         relay.log().says("[kafka_client_added] … clients=8")
     });
     deliver(&rig, 150_000);
-    assert_peak_within(&relay, stated("| 500 partitions | {} MB") * MB);
+    assert_peak_within(&relay, stated("| 500 Kafka partitions | {} MB") * MB);
 }
