@@ -354,7 +354,7 @@ impl FromStr for Target {
 enum Config {
     /// Print a configuration for an existing outbox, or for a new one
     ///
-    /// Recognises the tables of common libraries, and otherwise guesses the columns from their names, types and
+    /// Recognizes the tables of common libraries, and otherwise guesses the columns from their names, types and
     /// values. Writes a DECIDE comment for what it cannot know, such as which rows are published, and tries the newest
     /// rows. Changes nothing.
     #[command(after_long_help = CONFIG_NEW_EXAMPLES)]

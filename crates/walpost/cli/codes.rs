@@ -10,8 +10,7 @@ const HEADER: &str = "\
 Every error, warning and log event has a stable code. Match on the code, because message text can change in any release.
 Each section starts with the usual next step. To search by symptom, use the [runbook](runbook.md).
 
-- In the log, the code is the `code` field. Three Kafka client events use that field for librdkafka's error code, and
-  start their message with walpost's code instead.
+- In the log, the code is the `code` field. An error of the Kafka client also has librdkafka's code in `kafka_code`.
 - In command output, `/readyz` and a dead letter's reason, the code is in brackets: `error: [slot_missing] …`.
 - A message that includes its cause has several codes, with the outermost first.
 - Command-line syntax errors and debug events have no code. [cli.md](cli.md) lists the exit codes.

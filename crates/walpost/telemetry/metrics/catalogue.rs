@@ -400,7 +400,7 @@ metrics! {
             to.of(&labels, number(count));
         }
     };
-    /// Values that each redaction rule has matched. A rule that stays at 0 may be misspelt.
+    /// Values that each redaction rule has matched. A rule that stays at 0 may be misspelled.
     Counter "walpost_redaction_matches_total" ["outbox", "rule"] = |facts, to| {
         for (outbox, matches) in &facts.measurements.redactions {
             // Two rules can have the same path.
