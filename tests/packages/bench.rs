@@ -59,7 +59,7 @@ fn small_run_reports_every_metric_of_every_workload() {
     walpost_bench::run(&Options::from_arguments(arguments).unwrap()).unwrap();
 
     let read = |file: &str| fs::read_to_string(out.path().join(file)).unwrap();
-    let page = read("benchmarks.md") + &read("database.md");
+    let page = read("benchmarks.md") + &read("database.md") + &read("RESULTS.md");
     let report: Value = read("benchmarks/figures.json").parse().unwrap();
     let is_14 = page.contains("| PostgreSQL | 14.");
     for (name, contestants, figures) in WORKLOADS.iter().filter(|(name, ..)| *name != "shards" || !is_14) {

@@ -2,8 +2,8 @@
 //! It compares poll mode with the textbook claim-and-mark loop and namastack outbox.
 //!
 //! Absolute numbers depend on the machine and its load, so contestants are compared within a round. A *turn* is one
-//! contestant's run of one workload, and a *round* gives each contestant one turn. `docs/benchmarks.md` describes the
-//! method.
+//! contestant's run of one workload, and a *round* gives each contestant one turn. `crates/bench/RESULTS.md` describes
+//! the method.
 //!
 //! Each turn verifies the events that were published, and fails if any are missing.
 
@@ -68,9 +68,8 @@ pub fn run(options: &Options) -> Result<()> {
     report.write(&options.out())?;
     println!("==> Wrote the results, page and charts to {}", options.out().display());
     if options.publish {
-        let docs = workspace().join("docs");
-        report.publish(&docs)?;
-        println!("==> Published them in {}", docs.display());
+        report.publish()?;
+        println!("==> Published them in docs and crates/bench/RESULTS.md");
     }
     Ok(())
 }

@@ -59,7 +59,7 @@ pub struct Options {
     /// Output directory [default: target/bench]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Also write to docs/; each section's results are replaced separately
+    /// Also update the published pages; each section's results are replaced separately
     #[arg(long)]
     pub(crate) publish: bool,
     /// Render the page and charts from this results file instead of measuring

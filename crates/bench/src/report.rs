@@ -168,10 +168,16 @@ impl Report {
         growth.cases.push((case, comparisons));
     }
 
-    /// Writes the report to `docs`. For each group of results that it lacks, the published ones stay.
-    pub(crate) fn publish(self, docs: &Path) -> Result<()> {
+    /// Updates the repository's results and pages. For each group of results that it lacks, the published ones stay.
+    pub(crate) fn publish(self) -> Result<()> {
+        let docs = workspace().join("docs");
         let figures = docs.join(DIRECTORY).join(FIGURES);
-        if figures.exists() { self.over(Self::read(&figures)?) } else { self }.write(docs)
+        let report = if figures.exists() { self.over(Self::read(&figures)?) } else { self };
+        report.write_figures(&docs)?;
+        for page in Page::ALL {
+            report.write_page(page, &page.published())?;
+        }
+        Ok(())
     }
 
     fn over(mut self, mut published: Self) -> Self {
@@ -199,8 +205,23 @@ impl Report {
         serde_json::from_str(&read(path)?).with_context(|| format!("{} is not a valid {FIGURES}", path.display()))
     }
 
-    /// Writes the JSON, the charts and the pages, replacing earlier ones. The pages' prose is copied from `docs`.
+    /// Writes the JSON, the charts and the pages, replacing earlier ones.
     pub(crate) fn write(&self, out: &Path) -> Result<()> {
+        self.write_figures(out)?;
+        for page in Page::ALL {
+            self.write_page(page, &out.join(page.file()))?;
+        }
+        Ok(())
+    }
+
+    /// Writes a page with these results, and with the prose of the published one.
+    fn write_page(&self, page: Page, path: &Path) -> Result<()> {
+        let published = read(&page.published())?;
+        write(path, &page.fill(&published, self)?)
+    }
+
+    /// Writes the JSON and the charts.
+    fn write_figures(&self, out: &Path) -> Result<()> {
         let directory = out.join(DIRECTORY);
         fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
         write(&directory.join(FIGURES), &(serde_json::to_string_pretty(self)? + "\n"))?;
@@ -213,10 +234,6 @@ impl Report {
                 }
                 None => {}
             }
-        }
-        for page in Page::ALL {
-            let published = read(&workspace().join("docs").join(page.file()))?;
-            write(&out.join(page.file()), &page.fill(&published, self)?)?;
         }
         Ok(())
     }
@@ -325,7 +342,7 @@ mod tests {
         let docs = workspace().join("docs");
         let report = Report::read(&docs.join(DIRECTORY).join(FIGURES)).unwrap();
         for page in Page::ALL {
-            let text = read(&docs.join(page.file())).unwrap();
+            let text = read(&page.published()).unwrap();
             assert!(page.fill(&text, &report).unwrap() == text, "{} {remedy}", page.file());
         }
         for chart in chart::ALL {

@@ -1,16 +1,18 @@
-//! Renders the generated parts of the manual's pages.
+//! Renders the generated parts of the published pages.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::iter;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 
 use super::spread::Spread;
 use super::summary::Summary;
-use super::{Contest, DIRECTORY, FIGURES, Metric, Report, chart};
+use super::{Contest, Metric, Report};
 use crate::contestant::Contestant;
 use crate::workload::{Task, Workload};
+use crate::workspace;
 
 /// The heading and description of the only column that is not a [`Metric`].
 const RATIO: (&str, &str) = (
@@ -18,31 +20,44 @@ const RATIO: (&str, &str) = (
     "events/s or longest wait relative to pg_recvlogical in the same round; for shards and `table`, to one relay; over a network, to the faster Debezium",
 );
 
-/// A page of the manual that has generated sections.
+/// A page that has generated sections.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Page {
     Benchmarks,
     /// What walpost costs PostgreSQL.
     Database,
+    /// The full tables, which the manual only summarizes.
+    Results,
 }
 
 impl Page {
-    pub(super) const ALL: [Self; 2] = [Self::Benchmarks, Self::Database];
+    pub(super) const ALL: [Self; 3] = [Self::Benchmarks, Self::Database, Self::Results];
 
     pub(super) fn file(self) -> &'static str {
         match self {
             Self::Benchmarks => "benchmarks.md",
             Self::Database => "database.md",
+            Self::Results => "RESULTS.md",
         }
+    }
+
+    /// Returns the path of the published page.
+    pub(super) fn published(self) -> PathBuf {
+        let directory = match self {
+            Self::Benchmarks | Self::Database => "docs",
+            Self::Results => "crates/bench",
+        };
+        workspace().join(directory).join(self.file())
     }
 
     /// Returns the page's text with the report between its markers.
     pub(super) fn fill(self, text: &str, report: &Report) -> Result<String> {
         let sections = match self {
-            Self::Benchmarks => vec![
-                ("summary", Summary(report).to_string()),
+            Self::Benchmarks => {
+                vec![("summary", Summary(report).to_string()), ("cluster results", cluster_results(report))]
+            }
+            Self::Results => vec![
                 ("results", report.to_string()),
-                ("cluster results", cluster_results(report)),
                 ("polling results", polling_results(report)),
                 ("other results", other_results(report)?),
             ],
@@ -145,13 +160,9 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { command, minutes, .. } = self;
         writeln!(f, "## Results\n")?;
-        writeln!(f, "Measured with `{command}` in {minutes} minutes.")?;
-        writeln!(f, "[{FIGURES}]({DIRECTORY}/{FIGURES}) has the raw results of every round.\n")?;
+        writeln!(f, "Measured with `{command}` in {minutes} minutes.\n")?;
         let facts = self.environment().into_iter();
         table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name, fact]))?;
-        for chart in chart::ALL.iter().filter(|chart| chart.draw(self).is_some()) {
-            writeln!(f, "![{}]({DIRECTORY}/{})\n", chart.title, chart.file)?;
-        }
         for contest in &self.contests {
             contest.fmt(f)?;
         }
@@ -229,14 +240,14 @@ mod tests {
     use super::*;
     use crate::report::further::Further;
 
-    const BENCHMARKS: &str = include_str!("../../../../docs/benchmarks.md");
-    const DATABASE: &str = include_str!("../../../../docs/database.md");
-
     #[test]
     fn replaces_results_and_keeps_prose() {
-        for (page, published, command) in
-            [(Page::Benchmarks, BENCHMARKS, "--only poll --peers"), (Page::Database, DATABASE, "--only soak")]
-        {
+        for (page, command) in [
+            (Page::Benchmarks, "--only cluster --peers"),
+            (Page::Database, "--only soak"),
+            (Page::Results, "--only poll --peers"),
+        ] {
+            let published = std::fs::read_to_string(page.published()).unwrap();
             let text = format!("before\n{}after\n", published.replace("Do not edit. -->", "Do not edit. -->\nSTALE"));
             let text = page.fill(&text, &Report::default()).unwrap();
             assert!(text.starts_with("before\n") && text.ends_with("\nafter\n") && !text.contains("STALE"), "{text}");

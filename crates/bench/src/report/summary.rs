@@ -1,9 +1,9 @@
-//! Renders the table at the top of the page. Each row links to its workload's full table.
+//! Renders the manual's summary of the workloads with one broker: a table of medians, and the charts.
 
 use std::fmt;
 
 use super::page::table;
-use super::{Metric, Report, number};
+use super::{DIRECTORY, Metric, Report, chart, number};
 use crate::contestant::Contestant;
 use crate::workload::Workload;
 
@@ -29,18 +29,17 @@ impl fmt::Display for Summary<'_> {
         headings.extend(names.iter().map(String::as_str));
         let rows = ROWS.into_iter().filter_map(|(label, workload, metric)| {
             let contest = self.0.contest(workload)?;
-            let link = format!("[{label}](#{})", anchor(&contest.task.to_string()));
-            let mut cells = vec![link, metric.heading().to_owned()];
+            let mut cells = vec![label.to_owned(), metric.heading().to_owned()];
             for contestant in CONTESTANTS {
                 let spread = contest.spread(contestant, metric);
                 cells.push(spread.map(|spread| number(spread.median, metric.decimals())).unwrap_or_default());
             }
             Some(cells)
         });
-        table(f, &headings, rows)
+        table(f, &headings, rows)?;
+        for chart in chart::ALL.iter().filter(|chart| chart.draw(self.0).is_some()) {
+            writeln!(f, "![{}]({DIRECTORY}/{})\n", chart.title, chart.file)?;
+        }
+        Ok(())
     }
-}
-
-fn anchor(heading: &str) -> String {
-    heading.to_lowercase().replace([',', ':'], "").replace(' ', "-")
 }
