@@ -101,9 +101,9 @@ impl Staged {
         records.map(|record| record.id().unwrap().to_owned()).collect()
     }
 
-    /// Returns the cells of this mode's table, by their column and their state.
+    /// Returns the table's cells for this mode, by their column and their state.
     fn documented(&self) -> BTreeMap<(&'static str, &'static str), &'static str> {
-        let heading = if self.mode == "wal" { "### In WAL mode" } else { "### In poll mode" };
+        let heading = "## What each command does with a row";
         let lines = PAGE.split(heading).nth(1).unwrap().lines().skip_while(|line| !line.starts_with('|'));
         let cells = |line: &'static str| line.trim_matches('|').split('|').map(str::trim).collect::<Vec<_>>();
         let rows: Vec<_> = lines.take_while(|line| line.starts_with('|')).map(cells).collect();
@@ -111,6 +111,13 @@ impl Staged {
         for row in &rows[2..] {
             for (column, cell) in rows[0].iter().zip(row).skip(1) {
                 table.insert((*column, row[0].trim_matches('`')), *cell);
+            }
+        }
+        if self.mode == "poll" {
+            // These are the differences that the page states below the table.
+            table.retain(|(column, state), _| !column.contains("fill") && *state != "unproven");
+            for deleted in ["dropped", "erased"] {
+                table.insert(("`prune` removes", deleted), "no");
             }
         }
         table
