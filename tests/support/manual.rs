@@ -25,6 +25,7 @@ pub(crate) fn documents() -> Vec<(PathBuf, String)> {
         "CONTRIBUTING.md",
         "CHANGELOG.md",
         "SECURITY.md",
+        "crates/bench/RESULTS.md",
         "examples/README.md",
         "examples/shop/README.md",
     ]

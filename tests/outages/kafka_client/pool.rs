@@ -141,7 +141,10 @@ fn stopping_relay_adds_no_client() {
     rig.wait_until_sent();
     relay.sigterm().unwrap();
     // The signal is logged a moment before the session receives it, and a client may finish connecting in between.
-    eventually("the session to stop", || readiness(&relay).1 == "stopping");
+    eventually("the session to stop, or the relay to exit", || match relay.get("/readyz", LIMIT) {
+        Ok(answer) => answer.body.contains(r#""stopping""#),
+        Err(_) => true,
+    });
     let logged_before = relay.log_lines();
     let ended = relay.wait(LIMIT).unwrap();
     ended.assert_success();
