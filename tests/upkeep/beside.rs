@@ -24,7 +24,8 @@ fn keeps_the_rows_that_a_second_relay_has_not_published() {
     let relay = rig.start_streaming();
     rig.sql("INSERT INTO events VALUES (-1, 'dead_letter', '', '1')");
     insert(&rig, "published", 1, "0");
-    let is_released = "SELECT max(released_xid) > (SELECT max(xmin::text::int8) FROM events) FROM walpost.horizon";
+    let is_released =
+        "SELECT max(released_xid) % 4294967296 > (SELECT max(xmin::text::int8) FROM events) FROM walpost.horizon";
     eventually("the second relay's horizon", || rig.value(is_released) == "t");
     stop(relay);
     insert(&rig, "waiting", 1, "0");
@@ -46,7 +47,8 @@ fn keeps_the_rows_that_a_second_relay_has_missed() {
     rig.configure(|config| config.set("source", "publication", r#""second""#));
     rig.init();
     insert(&rig, "published", 1, "0");
-    let is_released = "SELECT max(released_xid) > (SELECT max(xmin::text::int8) FROM events) FROM walpost.horizon";
+    let is_released =
+        "SELECT max(released_xid) % 4294967296 > (SELECT max(xmin::text::int8) FROM events) FROM walpost.horizon";
     eventually("the second relay's horizon", || rig.catch_up().status.success() && rig.value(is_released) == "t");
     rig.sql("ALTER PUBLICATION second SET (publish = '')");
     insert(&rig, "missed", 1, "0");

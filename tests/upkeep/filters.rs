@@ -33,8 +33,8 @@ fn two_relays_each_publish_and_prune_their_own_rows() {
     rig.configure(|_| first);
     let relay = rig.start_streaming();
     eventually("the count", || metric(&relay, "walpost_filtered_rows_total", &[]) == Some(3.0));
-    let released =
-        "SELECT count(*) FROM walpost.horizon WHERE released_xid > (SELECT max(xmin::text::int8) FROM events)";
+    let released = "SELECT count(*) FROM walpost.horizon
+         WHERE released_xid % 4294967296 > (SELECT max(xmin::text::int8) FROM events)";
     eventually("both horizons", || rig.value(released) == "2");
     stop(relay);
     stop(second);

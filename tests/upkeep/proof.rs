@@ -248,7 +248,9 @@ fn a_repair_keeps_the_proof_of_earlier_rows_and_a_fill_adds_its_own() {
         rig.init();
         let relay = rig.start_streaming();
         insert(&rig, "earlier", 1, "0");
-        let is_proven = "SELECT until_xid > (SELECT xmin::text::int8 FROM events) FROM walpost.coverage_range";
+        // `xmin` has no epoch, which an old cluster adds to the stored ID.
+        let is_proven =
+            "SELECT until_xid % 4294967296 > (SELECT xmin::text::int8 FROM events) FROM walpost.coverage_range";
         eventually("the range to include the row", || rig.value(is_proven) == "t");
         stop(relay);
         rig.drop_slot();

@@ -155,7 +155,7 @@ fn a_major_upgrade_loses_no_event() {
     let scram = Authentication::Scram { password: Role::Administrator.password() };
     let mut new = Postgres::builder().default_settings().authentication(scram).own_system_identifier().start().unwrap();
     insert_backdated(&shop, BACKDATED);
-    let is_settled = "SELECT settled_xid > (SELECT xmin::text::int8 FROM outbox) FROM walpost.horizon";
+    let is_settled = "SELECT settled_xid % 4294967296 > (SELECT xmin::text::int8 FROM outbox) FROM walpost.horizon";
     eventually("the horizon to pass that row", || shop.value(is_settled).is_ok_and(|value| value == "t"));
     let writer = Writer::start(&shop);
     writer.await_more_events();

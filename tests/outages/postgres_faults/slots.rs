@@ -23,7 +23,8 @@ pub(super) fn with_time_column(label: &str) -> Rig {
 
 /// Waits until the stored horizon has passed all rows, so that a later fill does not publish them again.
 pub(super) fn wait_for_horizon(rig: &Rig) {
-    let has_passed = "SELECT max(settled_xid) > (SELECT max(xmin::text::int8) FROM outbox) FROM walpost.horizon";
+    let has_passed =
+        "SELECT max(settled_xid) % 4294967296 > (SELECT max(xmin::text::int8) FROM outbox) FROM walpost.horizon";
     eventually("a horizon after the rows", || rig.value(has_passed) == "t");
 }
 
