@@ -23,6 +23,8 @@ pub(super) const DOCUMENTS: &[&str] = &[
     "RELEASING.md",
     "LICENSE-APACHE",
     "LICENSE-MIT",
+    "crates/bench/README.md",
+    "crates/bench/RESULTS.md",
     "deploy",
     "docs",
     "examples",
