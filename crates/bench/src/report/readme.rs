@@ -76,6 +76,7 @@ fn table_of_wal_mode_has_the_published_figures() {
     let report = published();
     let singles = report.contest(Workload::Singles).unwrap();
     let steady = cluster_under_load(&report, 2, 1);
+    let bursts = cluster_under_load(&report, 10, 50);
     let rows = [
         ("backlog, one broker", singles, Metric::SecondHalfPerSecond, ""),
         ("Peak memory for that backlog", singles, Metric::PeakMb, " MB"),
@@ -83,7 +84,8 @@ fn table_of_wal_mode_has_the_published_figures() {
         ("events/s, one broker", report.contest(Workload::Latency).unwrap(), Metric::P50Ms, " ms"),
         ("events/s, three brokers", steady, Metric::P50Ms, " ms"),
         ("99th percentile at that load", steady, Metric::P99Ms, " ms"),
-        ("bursts, three brokers", cluster_under_load(&report, 10, 50), Metric::P99Ms, " ms"),
+        ("latency for bursts, three brokers", bursts, Metric::P50Ms, " ms"),
+        ("percentile for bursts, three brokers", bursts, Metric::P99Ms, " ms"),
     ];
     for (label, contest, metric, unit) in rows {
         let ours = figure(contest, Kafka, metric);
