@@ -139,16 +139,9 @@ fn stopping_relay_adds_no_client() {
     write_until(&rig, &relay, "key", "[kafka_client_added]");
     write(&rig, "key", 40_000);
     rig.wait_until_sent();
-    relay.sigterm().unwrap();
-    // The signal is logged a moment before the session receives it, and a client may finish connecting in between.
-    eventually("the session to stop, or the relay to exit", || match relay.get("/readyz", LIMIT) {
-        Ok(answer) => answer.body.contains(r#""stopping""#),
-        Err(_) => true,
-    });
-    let logged_before = relay.log_lines();
-    let ended = relay.wait(LIMIT).unwrap();
+    let ended = relay.stop(LIMIT).unwrap();
     ended.assert_success();
-    let drain = Vec::from_iter(ended.log.lines().skip(logged_before)).join("\n");
+    let (_, drain) = ended.log.split_once("SIGTERM").unwrap();
     assert!(!drain.says("[kafka_client_added]"), "{}", ended.log);
 }
 
