@@ -16,8 +16,8 @@ use crate::cargo::{target_directory, workspace};
 use crate::files::{output_of, read, write};
 use crate::interrupt;
 
-/// How long the load runs, which is the time that the page's charts cover. PostgreSQL lets a slot release WAL at
-/// multiples of 15 s, and just after that, the chart's last sample would differ from the page's first lines.
+/// How long the load runs, which is the time that the page's charts cover. It is no multiple of 15 s, because the
+/// retained WAL drops then, and the chart's last sample would be far from the figure in the page's first lines.
 const LOAD: Duration = Duration::from_secs(67);
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The width of the page in CSS pixels.
