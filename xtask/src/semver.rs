@@ -18,7 +18,7 @@ use crate::interrupt;
 const VERSION: &str = "0.51.0";
 
 /// The commit of the last release.
-const BASELINE: &str = "26706087";
+const BASELINE: &str = "ea24e038";
 
 /// The crates whose public items are released.
 const CRATES: &[&str] =
