@@ -251,7 +251,7 @@ mod tests {
             let found = release.iter().find(|component| component.name == library.name).expect(library.name);
             assert!(found.version.split('.').all(|part| part.parse::<u32>().is_ok()), "{found:?}");
         }
-        assert!(notices::render(&release).unwrap().contains("\nOpenSSL 3."));
+        assert!(notices::render(&release).unwrap().contains("\nOpenSSL 4."));
         assert!(!linked("").unwrap().iter().any(|component| component.name == "OpenSSL"));
     }
 }

@@ -49,6 +49,7 @@ pub(super) enum Unanswered {
 impl Session {
     pub(super) async fn open(options: &Options, node: Node) -> Result<Self, SendError> {
         // rustls would panic in a build with two providers. This fails only if one is installed already.
+        #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but it is the provider of this build")]
         let _ = async_nats::rustls::crypto::ring::default_provider().install_default();
         let (sender, notices) = watch::channel(Notices::default());
         let connecting = options

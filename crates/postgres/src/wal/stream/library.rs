@@ -73,6 +73,7 @@ impl Stream {
         // rustls panics without a default provider if two are compiled in, as they are with the AWS SDK. The call fails
         // only if there is a default already.
         #[cfg(feature = "library-tls")]
+        #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but it is the provider of this build")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut client = ReplicationClient::connect(config).await.map_err(failed)?;
         let after = connection.connect_timeout();
