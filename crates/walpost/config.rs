@@ -162,8 +162,9 @@ fn parse_without(
             detect_other_format(text).map_or_else(|| syntax_findings(text, &syntax_errors), |finding| vec![finding])
         );
     }
-    let overrides = Overrides::apply(root.get_mut(), text, env);
+    let mut overrides = Overrides::apply(root.get_mut(), text, env);
     if purpose == Purpose::Migration {
+        overrides.displaced_url = None;
         overrides::remove_servers(root.get_mut());
     }
     omitted.remove_from(root.get_mut());
@@ -181,7 +182,10 @@ fn parse_without(
     let (errors, warnings) = findings.into_sorted();
     match settings {
         Some(settings) if !has_errors => {
-            Ok(Loaded { settings, warnings: [overrides.locate(warnings), overrides.ignored].concat() })
+            let mut warnings = overrides.locate(warnings);
+            warnings.extend(overrides.ignored);
+            warnings.extend(overrides.displaced_url);
+            Ok(Loaded { settings, warnings })
         }
         _ => Err([overrides.locate(characters::explain(text, errors)), overrides.ignored].concat()),
     }

@@ -72,6 +72,8 @@ pub(super) struct Overrides {
     names: Vec<String>,
     /// Warnings about variables that name no section.
     pub(super) ignored: Vec<KeyFinding>,
+    /// The warning that one of libpq's variables has displaced `DATABASE_URL`.
+    pub(super) displaced_url: Option<KeyFinding>,
 }
 
 impl Overrides {
@@ -108,10 +110,19 @@ impl Overrides {
     /// Uses the application's variable if neither `source.url` nor libpq's variables name a database.
     fn default_to_database_url(&mut self, root: &mut DeTable<'_>, env: &dyn Environment) {
         let has_url = root.get("source").is_some_and(|source| source.get_ref().get("url").is_some());
-        if has_url || LIBPQ_SELECTORS.iter().any(|name| env.variable(name).is_some()) {
+        if has_url {
             return;
         }
         let Some(url) = env.variable(DATABASE_URL).filter(|url| !url.is_empty()) else { return };
+        if let Some(selector) = LIBPQ_SELECTORS.iter().find(|name| env.variable(name).is_some()) {
+            let reason = format!(
+                "[database_url_ignored] {selector} is set, so walpost ignores this variable and its TLS settings; to \
+                 use it, set url = \"${{DATABASE_URL}}\" under [source]. To use libpq's variables, set url = \
+                 \"postgres://\""
+            );
+            self.displaced_url = Some(KeyFinding { key: DATABASE_URL.to_owned(), place: None, reason });
+            return;
+        }
         let url = without_final_newline(&url).to_owned();
         if set(root, &path_of("WALPOST_SOURCE__URL"), url, FIRST + self.names.len()).is_some() {
             self.names.push(DATABASE_URL.to_owned());

@@ -164,7 +164,7 @@ section! {
         /// The forms `host=db dbname=app user=walpost` and `jdbc:postgresql://db/app` also work, and
         /// `docs/connecting.md` lists the parameters. Omitted parts come from libpq's environment variables (`PGHOST`,
         /// `PGPORT`, `PGUSER`, `PGPASSWORD`, `PGDATABASE` and so on). Defaults to the variable `DATABASE_URL`,
-        /// unless `PGHOST`, `PGDATABASE` or `PGSERVICE` is set.
+        /// unless `PGHOST`, `PGDATABASE` or `PGSERVICE` is set. walpost then warns that it ignores `DATABASE_URL`.
         url: Option<Text> = None, "\"postgres://walpost@127.0.0.1:5432/app\"" | "\"postgres://walpost@127.0.0.1:5433/app\"";
         /// The path of a file that contains only the password. A final line break is ignored. walpost rereads the file
         /// for each connection, so rotating the password needs no restart. Use it for a mounted secret. Conflicts with
@@ -181,8 +181,8 @@ section! {
         aws_region: Option<Text> = None, "\"eu-west-1\"" | "\"us-east-1\"";
         /// The TLS mode, as in libpq. `prefer` uses TLS if the server offers it, and `require` fails without TLS.
         /// `verify-ca` also verifies the certificate's issuer, and `verify-full` verifies the host name too. Use
-        /// `verify-full` on an untrusted network. Defaults to `PGSSLMODE`, then `prefer`. Conflicts with `sslmode` in
-        /// `url`.
+        /// `verify-full` on an untrusted network. Defaults to `PGSSLMODE`, then `prefer`. If `url` has a mode too, the
+        /// stricter one applies.
         sslmode: Option<SslMode> = None, "\"verify-full\"" | "\"require\"";
         /// The path of a PEM file with the CA certificates that verify the server, or `system` for the system's trust
         /// store. Set it for `verify-ca` and `verify-full`. Defaults to `PGSSLROOTCERT`, then `~/.postgresql/root.crt`

@@ -91,7 +91,7 @@ section! {
     OUTBOX_NOT_PUBLISHABLE = "outbox_not_publishable":
         "The table's library keeps no plain events in it, or cannot be polled. See [libraries.md](libraries.md).";
     POLL_MODE_CHOSEN = "poll_mode_chosen":
-        "`config new` wrote a file for poll mode, because `wal_level` is not `logical`.";
+        "`config new` wrote a file for poll mode, because `wal_level` is not `logical`, or the URL leads to a pooler.";
     TIME_COLUMN_NEEDED = "time_column_needed" (Lasting):
         "The table has no time column with a usual name. Set `outbox.time_column`.";
     TIME_COLUMN_AMBIGUOUS = "time_column_ambiguous" (Lasting):
@@ -181,7 +181,7 @@ section! {
     ARCHIVE_MISMATCH = "archive_mismatch":
         "The archive has no file of the outbox, or its rows do not fit the table or the name of their file.";
     EXPLAIN_SCANS = "explain_scans":
-        "No index finds the rows, so `explain` reads the whole table.";
+        "No index finds the rows of `--id` or `--key`, so `explain`, `replay` or `tail` reads the whole table.";
     EXPLAIN_PROGRESS_STORED = "explain_progress_stored":
         "`explain` cannot read the slot, so recently published rows count as pending.";
     HISTORY_NOT_RECORDED = "history_not_recorded" (Lasting):

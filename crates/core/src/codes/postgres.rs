@@ -65,6 +65,8 @@ section! {
         "The file behind `source.url` now names another server or database. Restart the relay to use it.";
     PASSFILE_IGNORED = "passfile_ignored" (Lasting): "The libpq password file is ignored.";
     LIBPQ_VARIABLE_IGNORED = "libpq_variable_ignored" (Lasting): "A libpq environment variable is ignored.";
+    DATABASE_URL_IGNORED = "database_url_ignored" (Lasting):
+        "`PGHOST`, `PGDATABASE` or `PGSERVICE` is set, so `DATABASE_URL` and its `sslmode` do not apply. Set `source.url`.";
     LIBRARY_ENGINE_WEAKER = "library_engine_weaker" (Lasting):
         "`source.engine = \"library\"` does not apply a security setting. Use `\"native\"`.";
     STREAMING_SUSPENDED = "streaming_suspended" (Lasting):
@@ -92,7 +94,7 @@ section! {
     POSTGRES_TOO_OLD = "postgres_too_old" (Lasting): "The server is older than PostgreSQL 14.";
     SERVER_IS_STANDBY = "server_is_standby" (Lasting): "The server is a standby. Connect to the primary.";
     POOLER_DETECTED = "pooler_detected" (Lasting):
-        "`source.url` points at a connection pooler. Connect directly, or use poll mode.";
+        "`source.url` points at a [connection pooler](connecting.md#pgbouncer). Connect directly, or use poll mode.";
     WAL_LEVEL_NOT_LOGICAL = "wal_level_not_logical" (Lasting):
         "`wal_level` is not `logical`. Set it and restart PostgreSQL, or use poll mode.";
     WAL_RETENTION_UNLIMITED = "wal_retention_unlimited" (Lasting):

@@ -14,6 +14,7 @@ mod passfile;
 pub mod password;
 pub(crate) mod require_auth;
 mod service;
+mod strictness;
 pub(crate) mod tls_options;
 pub(crate) mod unreachable;
 mod url;
@@ -210,7 +211,7 @@ impl ConnectionSettings {
     }
 
     /// Like [`from_url`](Self::from_url), with values that take precedence over the service file and the environment.
-    /// `overrides` is called with the names of libpq's variables.
+    /// `overrides` is called with the names of libpq's variables. Its `sslmode` also replaces a weaker one in the URL.
     ///
     /// # Errors
     /// Fails in the same cases as [`from_url`](Self::from_url).
@@ -337,7 +338,8 @@ impl ConnectionSettings {
     }
 
     /// Makes SQL sessions keep no state on the server between transactions, so that they work through a pooler in
-    /// transaction mode. Only [`poll`](crate::poll), inspection and table scans support such sessions.
+    /// transaction mode. Only [`poll`](crate::poll), inspection and table scans support such sessions. Other sessions
+    /// keep no state either if a pooler drops their start-up options, and then refuse the work that needs some.
     #[must_use]
     pub fn stateless(self) -> Self {
         Self { is_stateless: true, ..self }

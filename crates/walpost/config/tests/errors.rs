@@ -230,11 +230,6 @@ fn rejects_parameter_set_in_both_url_and_key() {
         ("postgres://u:pw@h/d", "password_file = \"/pw\"", "source.password_file: [config_conflict]"),
         ("postgres://u@h/d?password=x", "password_file = \"/pw\"", "[config_conflict] … source.url … `password`"),
         (
-            "postgres://u@h/d?application_name=b&sslmode=require",
-            "sslmode = \"require\"",
-            "[config_conflict] … source.url … `sslmode`",
-        ),
-        (
             "postgres://u@h/d?connect_timeout=3",
             "connect_timeout_ms = 3",
             "[config_conflict] … source.url … `connect_timeout`",

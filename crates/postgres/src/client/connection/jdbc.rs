@@ -2,7 +2,7 @@
 
 use super::parameters::{Parameter, Values, known_keyword};
 use super::url::{RAW_PASSWORD, decode, split_url};
-use super::{SettingsError, drivers};
+use super::{SettingsError, drivers, strictness};
 
 /// pgjdbc's names for libpq's parameters.
 const RENAMED: &[(&str, &str)] = &[
@@ -53,7 +53,8 @@ pub(super) fn split(rest: &str) -> Result<Values, SettingsError> {
         Some(location) => split_url(location)?,
         None => split_url(&format!("/{}", location.trim_start_matches('/')))?,
     };
-    let (mut uses_tls, mut verifies) = (false, true);
+    let mut uses_tls = false;
+    let mut verifies = true;
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         if name.contains('@') {
@@ -62,7 +63,9 @@ pub(super) fn split(rest: &str) -> Result<Values, SettingsError> {
         // Java's URL decoder reads + as a space.
         let value = decode(&value.replace('+', " "), "parameter value")?;
         match (name, value.as_str()) {
-            ("ssl", value) => uses_tls = value.is_empty() || value.eq_ignore_ascii_case("true"),
+            ("ssl", flag) if flag.is_empty() || flag == "1" || flag.eq_ignore_ascii_case("true") => uses_tls = true,
+            ("ssl", flag) if flag == "0" || flag.eq_ignore_ascii_case("false") => {}
+            ("ssl", _) => strictness::insert(&mut values, "sslmode", Parameter { name: name.to_owned(), value }),
             ("sslfactory", "org.postgresql.ssl.NonValidatingFactory") => verifies = false,
             ("sslfactory", "org.postgresql.ssl.LibPQFactory" | "org.postgresql.ssl.DefaultJavaSSLFactory")
             | ("targetServerType", "master" | "preferPrimary" | "preferSecondary" | "preferSlave")
@@ -71,14 +74,14 @@ pub(super) fn split(rest: &str) -> Result<Values, SettingsError> {
             _ => {
                 let renamed = RENAMED.iter().find(|(java, _)| *java == name).map(|(_, keyword)| *keyword);
                 let keyword = renamed.map_or_else(|| known_keyword(name), Ok)?;
-                values.insert(keyword, Parameter { name: name.to_owned(), value });
+                strictness::insert(&mut values, keyword, Parameter { name: name.to_owned(), value });
             }
         }
     }
     if uses_tls {
-        // Unlike libpq, pgjdbc verifies the certificate and the host name under ssl=true.
-        let value = if verifies { "verify-full" } else { "require" }.to_owned();
-        values.entry("sslmode").or_insert(Parameter { name: "ssl".to_owned(), value });
+        // Unlike libpq, pgjdbc verifies the certificate and the host name under ssl=true, unless `sslmode` is given too.
+        let value = if verifies && !values.contains_key("sslmode") { "verify-full" } else { "require" }.to_owned();
+        strictness::insert(&mut values, "sslmode", Parameter { name: "ssl".to_owned(), value });
     }
     Ok(values)
 }

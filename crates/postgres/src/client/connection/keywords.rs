@@ -3,7 +3,7 @@
 //! Errors never quote a value, or an unknown word after a password, because it may be a part of the password.
 
 use super::parameters::{Parameter, Values, known_keyword};
-use super::{SettingsError, drivers};
+use super::{SettingsError, drivers, strictness};
 
 const QUOTE_VALUES: &str = "expected keyword=value; put a value with spaces in single quotes";
 
@@ -32,7 +32,7 @@ pub(super) fn split(text: &str) -> Result<Values, SettingsError> {
             return Err(syntax("separate the parameters with spaces, not with semicolons"));
         }
         if let Some(keyword) = keyword {
-            values.insert(keyword, Parameter { name: name.to_owned(), value });
+            strictness::insert(&mut values, keyword, Parameter { name: name.to_owned(), value });
         }
         rest = after.trim_start();
         if rest.is_empty() {

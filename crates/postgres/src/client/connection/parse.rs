@@ -8,7 +8,9 @@ use std::time::Duration;
 use super::parameters::{self, Parameter, Values};
 use super::require_auth::RequireAuth;
 use super::url::split_url;
-use super::{ConnectionSettings, Endpoint, Keepalive, SettingsError, jdbc, keywords, passfile, service, tls_options};
+use super::{
+    ConnectionSettings, Endpoint, Keepalive, SettingsError, jdbc, keywords, passfile, service, strictness, tls_options,
+};
 
 pub(super) fn read(url: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<ConnectionSettings, SettingsError> {
     read_with_overrides(url, |_| None, lookup)
@@ -19,7 +21,7 @@ pub(super) fn read_with_overrides(
     overrides: impl Fn(&str) -> Option<String>,
     lookup: impl Fn(&str) -> Option<String>,
 ) -> Result<ConnectionSettings, SettingsError> {
-    let explicit = split(url)?;
+    let mut explicit = split(url)?;
     let mut values = parameters::from_variables(&lookup);
     let mut ignored = Vec::new();
     if let Some(name) = explicit.get("service").or(values.get("service")).filter(|name| !name.value.is_empty()) {
@@ -29,7 +31,11 @@ pub(super) fn read_with_overrides(
             Err(error) => return Err(error),
         }
     }
-    values.extend(parameters::from_variables(&overrides));
+    let mut overrides = parameters::from_variables(&overrides);
+    if let Some(mode) = overrides.remove("sslmode") {
+        strictness::insert(&mut explicit, "sslmode", mode);
+    }
+    values.extend(overrides);
     values.extend(explicit);
     ignored.extend(parameters::check_support(&mut values)?);
     Ok(ConnectionSettings { ignored, ..build(&values, lookup)? })

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use openssl::ssl::SslVersion;
 
-use super::parameters::Values;
+use super::parameters::{Parameter, Values};
 use super::{ChannelBinding, Secret, SettingsError, TlsMode, TlsSettings};
 
 const DEFAULT_CERTIFICATE: &str = "postgresql.crt";
@@ -103,6 +103,12 @@ pub(super) fn read(values: &Values, home: Option<&Path>) -> Result<(TlsSettings,
             return Err(parameter.invalid("disable, allow, prefer, require, verify-ca or verify-full"));
         }
     };
+    // These two say that TLS is mandatory. In the connection string, they also replace a weaker `sslmode`.
+    let is_given = |keyword, value| {
+        values.get(keyword).is_some_and(|parameter: &Parameter| parameter.value == value && !parameter.is_variable())
+    };
+    let is_mandatory = is_given("requiressl", "1") || is_given("sslnegotiation", "direct");
+    let mode = if is_mandatory && matches!(mode, TlsMode::Disable | TlsMode::Prefer) { TlsMode::Require } else { mode };
     if options.uses_system_roots && mode != TlsMode::VerifyFull {
         return Err(SettingsError::Unsupported {
             name: "sslrootcert=system with a weaker sslmode",

@@ -5,7 +5,7 @@
 use percent_encoding::percent_decode_str;
 
 use super::parameters::{Parameter, Values, known_keyword};
-use super::{SettingsError, drivers};
+use super::{SettingsError, drivers, strictness};
 
 pub(super) const RAW_PASSWORD: &str = "the URL contains an unencoded character; write a /, ? or @ in the user, \
      password or database as %2F, %3F or %40, or pass the password unchanged in source.password_file or PGPASSWORD";
@@ -52,12 +52,8 @@ pub(super) fn split_url(rest: &str) -> Result<Values, SettingsError> {
             }
             Err(error) => return Err(error),
         };
-        // Beside `sslmode`, it must not weaken the connection.
-        if name == "ssl" && value != "require" && values.contains_key(keyword) {
-            return Ok(());
-        }
         let value = decode(value, keyword)?;
-        values.insert(keyword, Parameter { name, value });
+        strictness::insert(&mut values, keyword, Parameter { name, value });
         Ok(())
     })?;
     Ok(values)

@@ -38,6 +38,9 @@ fn validate(first_url: &str, url: String) -> Result<String, String> {
     if ["host", "port", "dbname"].iter().any(|name| parameter(first_url, name) != parameter(&url, name)) {
         let message = "it now names another server or database";
         warnings::reload_failed(Finding::warning(codes::SOURCE_ADDRESS_CHANGED, URL, message, "restart to use it"));
+    } else if parameter(first_url, "sslmode") != parameter(&url, "sslmode") {
+        let message = "it now has another sslmode";
+        warnings::reload_failed(Finding::warning(codes::SOURCE_ADDRESS_CHANGED, URL, message, "restart to use it"));
     } else {
         lasting::clear(codes::SOURCE_ADDRESS_CHANGED, URL);
     }

@@ -104,14 +104,11 @@ impl Conversion<'_> {
         }
     }
 
-    /// Rejects parameters that are set both by a key and in the URL.
+    /// Rejects parameters that are set both by a key and in the URL. Of two values for `sslmode`, the stricter one wins.
     fn reject_url_conflicts(&mut self, source: &raw::Source) {
         let Some(url) = &source.url.value else { return };
         let timeout = &source.connect_timeout_ms;
-        let mut keys = vec![
-            ("sslmode", &source.sslmode.key, source.sslmode.place),
-            ("connect_timeout", &timeout.key, timeout.place),
-        ];
+        let mut keys = vec![("connect_timeout", &timeout.key, timeout.place)];
         for (parameter, field) in [
             ("password", &source.password_file),
             ("sslrootcert", &source.sslrootcert),

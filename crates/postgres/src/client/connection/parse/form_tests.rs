@@ -39,6 +39,49 @@ fn every_form_matches_equivalent_url() {
 }
 
 #[test]
+fn strictest_tls_parameter_wins_in_any_order() {
+    for (parameters, expected) in [
+        (["sslmode=verify-full", "ssl=true"], TlsMode::VerifyFull),
+        (["sslmode=verify-full", "ssl=require"], TlsMode::VerifyFull),
+        (["sslmode=verify-full", "sslmode=disable"], TlsMode::VerifyFull),
+        (["sslmode=verify-ca", "ssl=1"], TlsMode::VerifyCa),
+        (["sslmode=prefer", "ssl=verify-full"], TlsMode::VerifyFull),
+        (["sslmode=disable", "ssl=true"], TlsMode::Require),
+        (["sslmode=allow", "requiressl=1"], TlsMode::Require),
+        (["sslmode=prefer", "sslnegotiation=direct"], TlsMode::Require),
+        (["sslmode=verify-full", "requiressl=1"], TlsMode::VerifyFull),
+        (["sslmode=require", "ssl=false"], TlsMode::Require),
+    ] {
+        let [first, second] = parameters;
+        for start in ["postgres://h/d?user=u", "jdbc:postgresql://h/d?user=u"] {
+            for url in [format!("{start}&{first}&{second}"), format!("{start}&{second}&{first}")] {
+                assert_eq!(settings(&url).tls().mode, expected, "{url}");
+            }
+        }
+    }
+    assert_eq!(settings("user=u sslmode=verify-ca sslmode=prefer").tls().mode, TlsMode::VerifyCa);
+    assert_eq!(settings("jdbc:postgresql://h/d?user=u&ssl=true&ssl=false").tls().mode, TlsMode::VerifyFull);
+    let binding = settings("postgres://u@h/d?channel_binding=require&channel_binding=disable").tls().channel_binding;
+    assert_eq!(binding, crate::client::connection::ChannelBinding::Require);
+    assert!(read("postgres://u@h/d?sslmode=verify_full&sslmode=require", |_| None).is_err());
+}
+
+#[test]
+fn override_can_only_raise_the_urls_mode_and_a_variable_is_only_a_default() {
+    let mode = |query: &str, of_override: Option<&str>, of_variable: Option<&str>| {
+        let given = |value: Option<&str>, name: &str| value.filter(|_| name == "PGSSLMODE").map(str::to_owned);
+        let url = format!("postgres://u@h/d?{query}");
+        read_with_overrides(&url, |name| given(of_override, name), |name| given(of_variable, name)).unwrap().tls().mode
+    };
+    assert_eq!(mode("sslmode=require", Some("verify-full"), None), TlsMode::VerifyFull);
+    assert_eq!(mode("sslmode=verify-full", Some("disable"), None), TlsMode::VerifyFull);
+    assert_eq!(mode("", Some("disable"), Some("require")), TlsMode::Disable);
+    assert_eq!(mode("sslmode=require", None, Some("verify-full")), TlsMode::Require);
+    assert_eq!(mode("requiressl=1", None, Some("disable")), TlsMode::Require);
+    assert_eq!(mode("requiressl=1", None, Some("verify-full")), TlsMode::VerifyFull);
+}
+
+#[test]
 fn rejects_malformed_strings_without_leaking_password() {
     for text in [
         "",
