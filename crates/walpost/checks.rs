@@ -127,6 +127,7 @@ list! {
     servers::replication_login: Wal, Setup, [Takeover];
     // A denied function can make any later check fail, which ends the report.
     servers::functions: Database, Role, [Check, Status, Start];
+    servers::certificate: Database, Advice, [Check];
     neighbours::connection_limit: Database, Role, [Check, Status, Start];
     neighbours::locks: Database, Setup, [Check, Status];
     slot::start: Wal, Setup, [Check, Status];
@@ -357,6 +358,7 @@ mod tests {
     #[test]
     fn status_runs_every_database_check_of_check_that_can_fail() {
         let cannot_fail = [
+            "servers::certificate",
             "wal::preflight_advice",
             "wal::backfill_suggestions",
             "failover::forecast",

@@ -115,6 +115,10 @@ pub enum Request {
     Write(Vec<Outcomes>),
     /// Release parked rows that nothing blocks any more. Answer with [`Poller::swept`].
     Sweep,
+    /// Unstable. Like `Lease` without buckets to give up, but renew only the leases that have reached this age. An idle
+    /// instance still notices the others as often, and leaves fewer dead row versions.
+    #[doc(hidden)]
+    IdleLease(Duration),
 }
 
 /// A request for the first rows of some buckets that are due.
@@ -138,6 +142,9 @@ pub struct Grant {
     pub leases: Vec<(u8, i64)>,
     /// The number of buckets that the instance should hold.
     pub share: usize,
+    /// Unstable. The time since the oldest of those leases was taken or renewed.
+    #[doc(hidden)]
+    pub age: Duration,
 }
 
 /// The rows that a read took from one bucket.

@@ -91,7 +91,7 @@ pub async fn claim(
     selection: &Selection,
     started_at: Timestamp,
 ) -> Result<Claim, Error> {
-    session.execute_batch("SET synchronous_commit = on").await?;
+    session.commit_durably().await?;
     let (order_by, is_partial) = (&selection.order_by, selection.condition.is_some());
     let (schema, name, started_at) = (&table.schema, &table.table, ServerTime(started_at));
     let row =

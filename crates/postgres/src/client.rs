@@ -5,6 +5,8 @@ pub mod error;
 pub mod identifier;
 #[doc(hidden)]
 pub mod long_reads;
+#[doc(hidden)]
+pub mod protection;
 pub mod replication;
 pub(crate) mod server_time;
 pub(crate) mod socket;

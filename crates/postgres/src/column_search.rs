@@ -3,6 +3,7 @@
 //! Finds out which of many outboxes have a row with some value, without a statement for each.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tokio_postgres::Row;
 use walpost_core::table::TableName;
@@ -21,7 +22,7 @@ const RELATIONS_TOGETHER: i64 = 250;
 
 /// A statement holds the locks of some tables while it waits for another. It gives up well within the default
 /// `deadlock_timeout`, so that the server never cancels a migration because of it.
-const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '200ms'";
+const LOCK_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A table that the role can read, and the column or JSON field to look at.
 #[derive(Debug)]
@@ -148,10 +149,10 @@ impl ValueSearch<'_> {
         tables
     }
 
-    /// Returns the tables that have the value, and those that could not be searched. The session must keep its settings.
+    /// Returns the tables that have the value, and those that could not be searched.
     pub async fn candidates(&self, session: &Session) -> Result<BTreeSet<TableName>, Error> {
         let mut candidates = BTreeSet::from_iter(self.search.unreadable.clone());
-        session.execute_batch(LIMIT_LOCK_WAITS).await?;
+        session.limit_lock_waits(LOCK_TIMEOUT).await?;
         for group in self.groups() {
             let mut branches = Vec::new();
             for column in &group {
@@ -174,7 +175,7 @@ impl ValueSearch<'_> {
                 }
             }
         }
-        session.execute_batch("SET lock_timeout = 0").await?;
+        session.limit_lock_waits(Duration::ZERO).await?;
         Ok(candidates)
     }
 

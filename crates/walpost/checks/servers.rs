@@ -35,6 +35,10 @@ pub(super) async fn functions(context: &Context) -> Checked {
     Ok(Vec::from_iter(denied_functions(context.sql().await?, context.configured.is_polling(), has_dlq_table).await?))
 }
 
+pub(super) async fn certificate(context: &Context) -> Checked {
+    Ok(Vec::from_iter(context.sql().await?.protection().note()))
+}
+
 pub(super) async fn http_address(context: &Context) -> Checked {
     let Readiness::Other { address } = endpoint::query(&context.configured).await else { return Ok(Vec::new()) };
     let message = format!("another relay or program is listening on {address}");

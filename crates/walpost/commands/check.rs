@@ -33,7 +33,8 @@ pub(crate) async fn check_with(settings: Settings, detail: Detail) -> Outcome {
         let is_fine = !found.iter().any(checks::is_error);
         match (server, context.connected()) {
             (Server::Postgres, Some(sql)) if is_fine => {
-                report!("ok: PostgreSQL at {}, as {}", sql.endpoint(), settings.connection().user());
+                let protection = sql.protection().confirmation().map(|words| format!("; {words}")).unwrap_or_default();
+                report!("ok: PostgreSQL at {}, as {}{protection}", sql.endpoint(), settings.connection().user());
             }
             (Server::Broker, _)
                 if is_fine && let Some(length) = settings.destination().and_then(|sink| sink.max_length()) =>

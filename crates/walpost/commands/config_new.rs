@@ -82,6 +82,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let connection = ConnectionSettings::from_url(&options.url, |name| std::env::var(name).ok());
     let connection = connection.map_err(|error| usage(format!("--url is invalid: {error}")))?;
     // The URL may lead to a pooler.
+    let in_wal_mode = connection.clone();
     let connection = connection.stateless();
     let url = url::without_passwords(&options.url);
     let url = url.ok_or_else(|| usage("cannot remove the password from --url; pass it in PGPASSWORD".to_owned()))?;
@@ -94,7 +95,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
         has_password: url != options.url,
         url: &url,
         with_backfill: options.with_backfill,
-        is_polling: options.is_polling || needs_polling(&sql).await?,
+        is_polling: options.is_polling || needs_polling(&sql, &in_wal_mode).await?,
     };
     let role = inspect::role(&sql).await?;
     if !request.is_polling && !role.may_replicate {
@@ -189,8 +190,24 @@ fn refusal(library: &Library, is_polling: bool) -> Option<String> {
     ))
 }
 
-/// Returns whether the server allows only poll mode, and says so.
-async fn needs_polling(sql: &sql::Session) -> Result<bool, SetupError> {
+/// Returns whether a pooler drops or refuses the start-up options of WAL mode.
+async fn loses_startup_options(connection: &ConnectionSettings) -> Result<bool, SetupError> {
+    match sql::Session::connect(connection, STATEMENT_TIMEOUT).await {
+        Ok(sql) => Ok(sql.is_shared()),
+        Err(error) if error.is_refusal_of_options() => Ok(true),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns whether the server or the connection allows only poll mode, and says so.
+async fn needs_polling(sql: &sql::Session, in_wal_mode: &ConnectionSettings) -> Result<bool, SetupError> {
+    if loses_startup_options(in_wal_mode).await? {
+        complain!(
+            "note: [poll_mode_chosen] the file uses poll mode, because the URL leads to a connection pooler; for WAL \
+             mode, run this command again with PostgreSQL's own port"
+        );
+        return Ok(true);
+    }
     let level = discovery::wal_level(sql).await?;
     if level == "logical" {
         return Ok(false);

@@ -2,16 +2,20 @@
 
 mod answer;
 mod busy_key;
+mod events;
 mod queue;
 mod resends;
 mod search;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 use answer::Answer;
-use queue::{Entry, Queue};
+use busy_key::{Omitted, Shortlist};
+use events::{Event, Unpaired};
+use queue::Queue;
 use resends::Resends;
-use search::{Search, note_scans};
+use search::Search;
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::Diagnostic;
@@ -37,7 +41,6 @@ use crate::operations::monitoring::slot_copy;
 use crate::operations::reading::{preview, selection};
 use crate::operations::reconfiguring::{destination, orphaned_dlq};
 use crate::operations::recovering::backfill;
-use crate::operations::rows::dead_letters::may_be_of;
 use crate::operations::rows::state::{Evidence, States, TableStates};
 use crate::operations::rows::tables::{self, Readable};
 use crate::operations::rows::{discarded, order};
@@ -51,6 +54,10 @@ const DELETE_DOES_NOT_WITHDRAW: &str =
 
 const WHAT_A_BACKFILL_PROVES: &str =
     "the backfill may send it, but older rows count as published only after a complete backfill without `where`";
+
+/// The most rows of a key that are kept before their states are known, unless all are printed. If there are more, they are
+/// read again afterwards.
+const MAX_KEPT_ROWS: usize = 1000;
 
 /// The most tables whose last prune is reported separately.
 const MAX_LISTED_PRUNES: usize = 3;
@@ -72,6 +79,8 @@ enum Sought<'a> {
 }
 
 struct Table<'a> {
+    /// Its position among the opened tables.
+    index: usize,
     outbox: &'a Outbox,
     readable: Readable,
 }
@@ -84,6 +93,15 @@ struct Row<'a> {
     time: Option<Timestamp>,
     topic: Option<String>,
     event_type: Option<String>,
+}
+
+/// The first rows of an ID or a key.
+struct Found<'a> {
+    sought: Sought<'a>,
+    queries: Vec<(&'a Table<'a>, RowQuery)>,
+    rows: Vec<Row<'a>>,
+    /// Whether there are no further rows.
+    is_complete: bool,
 }
 
 struct Explainer<'a> {
@@ -116,7 +134,7 @@ async fn open_tables<'a>(
     let mut refusals = Vec::new();
     for outbox in settings.outboxes().iter() {
         match tables::open(sql, settings, outbox, &publications, None).await {
-            Ok(readable) => tables.push(Table { outbox, readable }),
+            Ok(readable) => tables.push(Table { index: tables.len(), outbox, readable }),
             Err(SetupError::Refused(error)) => refusals.push(error),
             Err(error) => return Err(error),
         }
@@ -165,7 +183,7 @@ async fn run(configured: &Settings, settings: &Settings, options: &Explain) -> R
         let tables = open_tables(sql, &narrowed, settings.outboxes().len()).await?;
         check_setup(sql, settings).await?;
         // Behind a pooler, its transaction may take the only server connection.
-        if !settings.is_polling() {
+        if !settings.is_polling() && !sql.is_shared() {
             reader.open().await?;
         }
         Ok::<_, SetupError>(tables)
@@ -180,13 +198,15 @@ async fn run(configured: &Settings, settings: &Settings, options: &Explain) -> R
     let has_only_uuids = search.as_ref().map_or_else(|| explainer.has_only_uuids(), |found| found.has_only_uuids);
     let ids: Vec<String> = options.ids.iter().map(|id| as_stored(settings, id, has_only_uuids)).collect();
     let ids = ids.iter().map(|id| Sought::Id(id));
-    let mut found = Vec::new();
+    let prints_all = options.is_json || options.has_all;
+    let mut all_found = Vec::new();
     for sought in ids.chain(options.keys.iter().map(|key| Sought::Key(key))) {
-        let notes_scans = found.is_empty() && search.is_none();
-        let rows = explainer.rows(&mut reader, &states, sought, notes_scans).await?;
-        found.push((sought, rows));
+        let notes_scans = all_found.is_empty() && search.is_none();
+        let queries = explainer.queries(&states, sought, notes_scans).await?;
+        let limit = if prints_all { usize::MAX } else { MAX_KEPT_ROWS };
+        all_found.push(explainer.first_rows(&mut reader, sought, queries, limit).await?);
     }
-    let resends = Resends::after(sql, settings, found.iter().flat_map(|(_, rows)| rows), options.is_json);
+    let resends = Resends::after(sql, settings, all_found.iter().flat_map(|found| &found.rows), options.is_json);
     let ((), dlq, resends) = tokio::join!(reader.close(), states.read_dead_letters(), resends);
     let mut queue = Queue::open(sql, settings, dlq?).await?;
     let mut of_tables = Vec::new();
@@ -194,18 +214,28 @@ async fn run(configured: &Settings, settings: &Settings, options: &Explain) -> R
         of_tables.push(states.of_table(&table.readable.table).await?);
     }
     let resends = resends?;
-    for (sought, rows) in found {
-        let mut answers = explainer.answers(&mut queue, &of_tables, sought, &rows).await?;
-        let omitted = if options.is_json || options.has_all { None } else { busy_key::shorten(&mut answers) };
-        for answer in &answers {
-            answer.print(options.is_json);
-        }
-        if let Some(omitted) = omitted {
-            report!("note: {omitted}");
-        }
+    for found in all_found {
+        let (answers, omitted) = explainer.answers(&mut queue, &of_tables, found).await?;
+        print(answers, omitted, options);
     }
     resends.print();
     Ok(())
+}
+
+fn print(mut answers: Vec<Answer>, mut omitted: Omitted, options: &Explain) {
+    if !options.is_json && !options.has_all {
+        let mut shortlist = Shortlist::new(omitted);
+        for answer in answers {
+            shortlist.push(answer.name, answer);
+        }
+        (answers, omitted) = shortlist.finish();
+    }
+    for answer in &answers {
+        answer.print(options.is_json);
+    }
+    if let Some(note) = omitted.note() {
+        report!("note: {note}");
+    }
 }
 
 /// Returns an ID as the server prints it, which is how a dead letter or a record of a drop has it.
@@ -236,16 +266,15 @@ impl<'a> Explainer<'a> {
         self.tables.iter().all(|table| table.readable.shape.kind_of(&tables::id_path(table.outbox)) == Some(Kind::Uuid))
     }
 
-    /// Reads the matching rows of all tables, including those that their filters exclude.
-    async fn rows(
+    /// Returns the queries for the matching rows of all tables, including those that their filters exclude.
+    async fn queries(
         &self,
-        reader: &mut RowReader,
         states: &States<'_>,
         sought: Sought<'_>,
         notes_scans: bool,
-    ) -> Result<Vec<Row<'a>>, SetupError> {
+    ) -> Result<Vec<(&'a Table<'a>, RowQuery)>, SetupError> {
         let mut queries = Vec::new();
-        for table @ Table { outbox, readable } in self.tables {
+        for table @ Table { outbox, readable, .. } in self.tables {
             let (path, value) = match (sought, tables::key_path(outbox, &readable.shape)) {
                 (Sought::Id(id), _) => (tables::id_path(outbox), id),
                 (Sought::Key(key), Some(path)) => (path, key),
@@ -253,47 +282,88 @@ impl<'a> Explainer<'a> {
             };
             let mut query = selection::query(outbox, readable);
             let filter = query.table.filter.take();
+            let values = [value];
             let (state, is_indexed) =
-                tokio::join!(states.in_table(outbox, readable), query.restrict_to_value(self.sql, &path, value));
+                tokio::join!(states.in_table(outbox, readable), query.restrict_to_values(self.sql, &path, &values));
             query.state = state?.filtered(filter.as_deref());
             if !is_indexed? && notes_scans {
-                note_scans(self.sql, &[(&outbox.table, &path)]).await?;
+                selection::note_scans(self.sql, &[(&outbox.table, &path)]).await?;
             }
+            query.order = order::by_columns(self.sql, self.settings, &query).await?;
             queries.push((table, query));
         }
-        let _spinner = progress::wait("reading rows");
-        let mut rows = Vec::new();
-        for (table, query) in queries {
-            rows.extend(self.rows_of(reader, table, query).await?);
-        }
-        Ok(rows)
+        Ok(queries)
     }
 
-    async fn rows_of(
+    async fn first_rows(
         &self,
         reader: &mut RowReader,
-        table: &'a Table<'a>,
-        mut query: RowQuery,
-    ) -> Result<Vec<Row<'a>>, SetupError> {
-        let Self { sql, settings, .. } = *self;
-        query.order = order::by_columns(sql, settings, &query).await?;
-        let mut preview = Preview::new(settings.outboxes().clone());
-        preview::route(&mut preview, sql, &query.table.relation()).await?;
-        let mut stored = query.oldest(reader).await?;
+        sought: Sought<'a>,
+        queries: Vec<(&'a Table<'a>, RowQuery)>,
+        limit: usize,
+    ) -> Result<Found<'a>, SetupError> {
         let mut rows = Vec::new();
-        while let Some(row) = stored.next().await? {
-            let record = preview::route_stored(&mut preview, sql, &row).await?.and_then(Result::ok);
-            let topic = record.map(|record| record.topic.to_string());
-            rows.push(Row {
-                table,
-                event_type: event_type(table.outbox, &query, &row),
-                event_id: row.event_id,
-                in_table: row.in_table,
-                time: row.time,
-                topic,
-            });
+        let keep = |row| {
+            rows.push(row);
+            if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        let is_complete = self.visit_rows(reader, &queries, keep).await?.is_continue();
+        Ok(Found { sought, queries, rows, is_complete })
+    }
+
+    /// Passes the rows of each query to `visit`, the oldest first.
+    async fn visit_rows(
+        &self,
+        reader: &mut RowReader,
+        queries: &[(&'a Table<'a>, RowQuery)],
+        mut visit: impl FnMut(Row<'a>) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, SetupError> {
+        let Self { sql, settings, .. } = *self;
+        let _spinner = progress::wait("reading rows");
+        for (table, query) in queries {
+            let mut preview = Preview::new(settings.outboxes().clone());
+            preview::route(&mut preview, sql, &query.table.relation()).await?;
+            let mut stored = query.oldest(reader).await?;
+            while let Some(row) = stored.next().await? {
+                let record = preview::route_stored(&mut preview, sql, &row).await?.and_then(Result::ok);
+                let row = Row {
+                    table,
+                    event_type: event_type(table.outbox, query, &row),
+                    event_id: row.event_id,
+                    in_table: row.in_table,
+                    time: row.time,
+                    topic: record.map(|record| record.topic.to_string()),
+                };
+                if visit(row).is_break() {
+                    stored.close().await?;
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
         }
-        Ok(rows)
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Gives each row its state. Of a busy key, it keeps only the rows that may be printed.
+    async fn events(
+        &self,
+        states: &[TableStates],
+        found: Found<'a>,
+        entries: &mut Unpaired,
+    ) -> Result<(Vec<Event<'a>>, Omitted), SetupError> {
+        let mut pair = |row: Row<'a>| entries.pair(self.settings, &states[row.table.index], row);
+        if found.is_complete {
+            return Ok((found.rows.into_iter().map(pair).collect(), Omitted::default()));
+        }
+        let mut shortlist = Shortlist::new(Omitted::default());
+        let add = |row| {
+            let event = pair(row);
+            shortlist.push(event.name(), event);
+            ControlFlow::Continue(())
+        };
+        let mut reader = RowReader::new(self.settings.connection(), self.sql.endpoint());
+        let _ = self.visit_rows(&mut reader, &found.queries, add).await?;
+        reader.close().await;
+        Ok(shortlist.finish())
     }
 
     /// Explains the events whose rows are gone, and then the rows.
@@ -301,32 +371,19 @@ impl<'a> Explainer<'a> {
         &self,
         queue: &mut Queue<'_>,
         states: &[TableStates],
-        sought: Sought<'_>,
-        rows: &[Row<'_>],
-    ) -> Result<Vec<Answer>, SetupError> {
-        let mut entries: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
-        for entry in queue.entries(sought, rows).await? {
-            entries.entry(entry.event_id.clone()).or_default().push(entry);
-        }
+        found: Found<'a>,
+    ) -> Result<(Vec<Answer>, Omitted), SetupError> {
+        let sought = found.sought;
+        let mut entries = Unpaired::new(queue.entries(sought, &found.rows).await?);
+        let (events, omitted) = self.events(states, found, &mut entries).await?;
         let mut answers = Vec::new();
-        for (table, states) in self.tables.iter().zip(states) {
-            let name = &table.outbox.table;
-            for row in rows.iter().filter(|row| row.table.outbox.table == *name) {
-                let reason = states.reason(&row.event_id, row.in_table);
-                let mut own = Vec::new();
-                if let Some(same_id) = entries.get_mut(&row.event_id) {
-                    own.extend(same_id.extract_if(.., |entry| may_be_of(self.settings, &entry.outbox, name)));
-                }
-                let entry = own.iter().rfind(|entry| entry.reason == reason);
-                answers.push(self.of_row(queue, row, reason, entry).await?);
-            }
+        for event in &events {
+            answers.push(self.of_row(queue, event).await?);
         }
-        let mut gone: Vec<&Entry> = entries.values().flatten().collect();
-        gone.sort_by_key(|entry| entry.id);
         let mut all = Vec::new();
-        for entry in gone {
+        for entry in entries.without_rows() {
             let mut answer = Answer::new(&entry.event_id, entry.reason).of(&entry.outbox).without_row();
-            queue.describe(entry, &mut answer).await?;
+            queue.describe(&entry, &mut answer).await?;
             all.push(answer);
         }
         all.append(&mut answers);
@@ -346,16 +403,11 @@ impl<'a> Explainer<'a> {
                 self.removals().await?.iter().for_each(|removal| complain!("note: {removal}"));
             }
         }
-        Ok(all)
+        Ok((all, omitted))
     }
 
-    async fn of_row(
-        &self,
-        queue: &mut Queue<'_>,
-        row: &Row<'_>,
-        reason: Reason,
-        entry: Option<&Entry>,
-    ) -> Result<Answer, SetupError> {
+    async fn of_row(&self, queue: &mut Queue<'_>, event: &Event<'_>) -> Result<Answer, SetupError> {
+        let Event { ref row, reason, ref entry } = *event;
         let mut answer = Answer::new(&row.event_id, reason).of(&row.table.outbox.table);
         answer.topic.clone_from(&row.topic);
         answer.r#type.clone_from(&row.event_type);
@@ -390,7 +442,7 @@ impl<'a> Explainer<'a> {
 
     /// Explains an ID that neither a row nor a dead letter has.
     async fn of_missing_row(&self, states: &[TableStates], id: &str) -> Result<Answer, SetupError> {
-        for (Table { outbox, readable }, states) in self.tables.iter().zip(states) {
+        for (Table { outbox, readable, .. }, states) in self.tables.iter().zip(states) {
             let mut reason = states.reason(&label(id.as_bytes()), Reason::NotFollowed);
             let drops = discarded::drops(self.sql, self.settings, outbox, &readable.table, &readable.shape).await?;
             if let Some(drops) = drops.filter(|_| reason != Reason::Erased)

@@ -48,6 +48,7 @@ pub async fn init(settings: Settings, options: Init) -> Outcome {
 pub(crate) async fn init_with(settings: Settings, extras: Extras, is_dry_run: bool) -> Outcome {
     extras.validate(&settings)?;
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    sql.require_own_backend("the set-up of WAL mode")?;
     // A standby lacks the primary's slot, which must not be reported as lost.
     refuse_errors(on_standby(&sql).await?.as_slice())?;
     // Even reading a view can run code, so this precedes the inspection.

@@ -137,6 +137,7 @@ async fn run_polled(
 
 async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_agreed: bool) -> Result<(), SetupError> {
     let sql = settings.connect(sql::BULK_TIMEOUT).await?;
+    sql.require_own_backend("a prune")?;
     let spinner = progress::wait("finding the unconfirmed transactions");
     mark(&sql).await?;
     let confirmed = slot_copy::confirmed(&sql, settings).await?;

@@ -44,6 +44,7 @@ pub(crate) struct Remove {
 pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     let settings = &settings;
     let sql = &settings.connect(STATEMENT_TIMEOUT).await?;
+    sql.require_own_backend("the removal of a relay")?;
     // A standby refuses this.
     sql.execute_batch("BEGIN READ WRITE; COMMIT").await?;
     refuse_foreign_code(sql, settings).await?;

@@ -121,7 +121,7 @@ async fn tail_table(polled: Polled<'_>, tables: &Tables<'_>, printer: &mut Print
         let ids = arrivals.next_ids(sql).await?;
         if !ids.is_empty() {
             // A migration may have changed the table.
-            let (query, mut preview) = tables.open(outbox, &[]).await?;
+            let (query, mut preview) = tables.open_polled(outbox).await?;
             for ids in ids.chunks(BATCH_ROWS) {
                 for row in arrivals.read(sql, query.clone(), ids).await? {
                     printer.print_all(tables.route(&mut preview, &row).await?.as_slice());

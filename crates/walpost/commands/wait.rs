@@ -154,6 +154,8 @@ impl Waiter {
 
 async fn start_watching(watch: &mut Watch, settings: &Settings) -> Result<(), SetupError> {
     let sql = watch.connect().await?;
+    // Without a relay's report, only a temporary slot shows whether events are waiting.
+    sql.require_own_backend("waiting in WAL mode")?;
     if !settings.is_polling()
         && let Some(position) = slot_copy::start_state(sql, settings).await?.0.start()
     {

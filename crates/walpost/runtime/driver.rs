@@ -34,6 +34,7 @@ use walpost_core::protocol::frame::Frame;
 use walpost_core::wal::session::options::Options;
 use walpost_core::wal::session::{Cause, End, Session};
 
+use crate::runtime::signals;
 pub use crate::telemetry::clock::Clock;
 use crate::telemetry::findings::raise_once;
 use crate::telemetry::recorder::Recorder;
@@ -97,11 +98,20 @@ where
     Gone: Future<Output = ()>,
 {
     session.follow_renames();
-    drive_within(session, source, sink, workers, signals, clock, || Window::UNLIMITED).await
+    drive_within(session, source, sink, workers, signals, clock, SinkLimits { room: || Window::UNLIMITED, stop: None })
+        .await
 }
 
-/// Like [`drive`], for a session that was created with its options. `room` returns what a source that keeps rows in
-/// memory has left of the session's limits.
+/// What restricts a session's sink from outside.
+pub(crate) struct SinkLimits<Room> {
+    /// Returns what a source that keeps rows in memory has left of the session's limits.
+    pub(crate) room: Room,
+    /// The process's stop request. The session stops later, after the relay's last query, but the sink must open no
+    /// further connection meanwhile.
+    pub(crate) stop: Option<signals::Stop>,
+}
+
+/// Like [`drive`], for a session that was created with its options.
 pub(crate) async fn drive_within<S, K, Stop, Gone>(
     session: &mut Session,
     source: S,
@@ -109,7 +119,7 @@ pub(crate) async fn drive_within<S, K, Stop, Gone>(
     workers: Workers,
     signals: Signals<'_, Stop, Gone>,
     clock: Clock,
-    room: impl Fn() -> Window,
+    limits: SinkLimits<impl Fn() -> Window>,
 ) -> Driven<S::Error>
 where
     S: Source,
@@ -147,7 +157,7 @@ where
         is_stopping: false,
         end: None,
     };
-    driver.run(sink, inputs, room).await
+    driver.run(sink, inputs, limits).await
 }
 
 struct Driver<'a, S: Source> {
@@ -193,12 +203,16 @@ impl<S: Source> Driver<'_, S> {
         mut self,
         sink: &mut K,
         mut inputs: Inputs<'_>,
-        room: impl Fn() -> Window,
+        limits: SinkLimits<impl Fn() -> Window>,
     ) -> Driven<S::Error> {
+        let SinkLimits { room, mut stop } = limits;
         let mut deliveries = Vec::new();
         // Claiming the checkpoint was a commit too.
         self.end_if_sink_closed(sink);
         loop {
+            if stop.take_if(|stop| stop.is_asked()).is_some() {
+                sink.begin_drain();
+            }
             self.session.set_window(sink.window().within(room()));
             while let Some(operation) = self.advance(Some(sink)) {
                 self.run_sink_operation(operation, sink, &mut inputs).await;
@@ -222,7 +236,7 @@ impl<S: Source> Driver<'_, S> {
             self.recorder.turn(self.session, self.clock.now());
             tokio::select! {
                 report = self.next_report(&mut inputs) => self.handle(report),
-                () = sink.next_deliveries(&mut deliveries) => {
+                () = signals::until_stop(stop.as_ref(), sink.next_deliveries(&mut deliveries)) => {
                     self.apply_reports(&mut deliveries);
                     self.stop_on_fatal_error(sink.verdict());
                 }

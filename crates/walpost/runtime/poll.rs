@@ -33,7 +33,7 @@ use crate::operations::error::SetupError;
 use crate::operations::reconfiguring::{destination, observed, switch};
 use crate::operations::rows::origin;
 use crate::operations::setting_up::polled::Polled;
-use crate::runtime::signals::Stop;
+use crate::runtime::signals::{Stop, until_stop};
 use crate::runtime::table_session::seed;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::events;
@@ -144,9 +144,14 @@ struct Driver {
 impl Driver {
     async fn run(&mut self, sink: &mut SelectedSink) -> Outcome {
         let mut deliveries: Vec<Delivery> = Vec::new();
+        let stop = self.stop.clone();
         loop {
             if let Some(failure) = sink.verdict() {
                 return Err(CommandError::because(sink.exit(), failure));
+            }
+            if stop.is_asked() {
+                self.poller.stop();
+                sink.begin_drain();
             }
             self.poller.set_sink_reachable(sink.away().is_none());
             self.reporter.recorder.sink_unreachable(sink.away());
@@ -160,8 +165,10 @@ impl Driver {
             if self.poller.is_stopping() {
                 sink.begin_drain();
             }
+            // The sink must not add a connection between the stop request and the poller's notice of it.
+            let pending_stop = Some(&stop).filter(|_| !self.poller.is_stopping());
             tokio::select! {
-                () = sink.next_deliveries(&mut deliveries) => {
+                () = until_stop(pending_stop, sink.next_deliveries(&mut deliveries)) => {
                     let now = self.clock.now();
                     let wall = wall_clock();
                     for delivery in deliveries.drain(..) {

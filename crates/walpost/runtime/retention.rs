@@ -111,6 +111,7 @@ async fn round(
 ) -> Result<(), SetupError> {
     let connection = settings.connection();
     let mut sql = sql::Session::connect(connection, sql::BULK_TIMEOUT).await?;
+    sql.require_own_backend("a prune")?;
     let Some(settled) = await_settled(&sql, settings, status).await? else { return Ok(()) };
     let counters =
         changes::await_counters(&sql, settings, || tracing::debug!("retention is waiting for a transaction"));

@@ -5,6 +5,9 @@
 
 use std::cell::Cell;
 use std::fs;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -99,6 +102,13 @@ impl Stop {
             std::future::pending::<()>().await;
         }
     }
+}
+
+/// Awaits `work`, but does not poll it again once a stop is requested. The request itself does not wake the task.
+pub(crate) async fn until_stop(stop: Option<&Stop>, work: impl Future<Output = ()>) {
+    let mut work = pin!(work);
+    poll_fn(|context| if stop.is_some_and(Stop::is_asked) { Poll::Ready(()) } else { work.as_mut().poll(context) })
+        .await;
 }
 
 async fn next_hangup(hangup: &mut Option<Signal>) {

@@ -24,7 +24,7 @@ use walpost_postgres::snapshot::Rows;
 
 use crate::config::Settings;
 use crate::operations::long_reads;
-use crate::runtime::driver::{Checkpointer, Driven, Signals, Workers, drive_within};
+use crate::runtime::driver::{Checkpointer, Driven, Signals, SinkLimits, Workers, drive_within};
 use crate::runtime::signals::Stop;
 use crate::telemetry::health::Limits;
 use crate::telemetry::recorder::Recorder;
@@ -72,6 +72,7 @@ pub(crate) async fn publish(
 ) -> (Driven<PostgresError>, bool) {
     let Context { settings, status, mut stop, server_gone } = context;
     let is_complete = Cell::new(false);
+    let sink_limits = SinkLimits { room: || Window::UNLIMITED, stop: Some(stop.clone()) };
     let stop = async {
         tokio::select! {
             () = all_settled(exhausted, status) => is_complete.set(true),
@@ -81,7 +82,7 @@ pub(crate) async fn publish(
     let mut recorder = Recorder::new(status.clone());
     let signals = Signals { stop, server_gone, recorder: &mut recorder };
     let driven = tokio::select! {
-        driven = drive_within(session, rows, sink, workers, signals, status.clock(), || Window::UNLIMITED) => driven,
+        driven = drive_within(session, rows, sink, workers, signals, status.clock(), sink_limits) => driven,
         never = stall::tell(status.clone(), limits(settings)) => match never {},
         never = end_stalled_read(settings, status) => match never {},
     };

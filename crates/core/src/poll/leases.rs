@@ -12,7 +12,20 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns when to stop publishing under a lease or claim that was requested at `requested_at`. The margin lets the
 /// sink withdraw its records before another instance takes over.
 pub(super) fn valid_until(requested_at: Moment, lease: Duration) -> Moment {
-    requested_at.after(lease * 4 / 5)
+    requested_at.after(usable_part(lease))
+}
+
+fn usable_part(lease: Duration) -> Duration {
+    lease * 4 / 5
+}
+
+/// Returns the age at which an idle instance renews a lease. That leaves it time for two further requests at least.
+pub(super) fn idle_renewal_age(lease: Duration) -> Duration {
+    (lease * 2 / 5).min(usable_part(lease).saturating_sub(2 * request_interval(lease)))
+}
+
+pub(super) fn request_interval(lease: Duration) -> Duration {
+    RENEW_INTERVAL.min(lease / 4)
 }
 
 #[derive(Debug)]
@@ -76,11 +89,11 @@ impl Leases {
     /// Applies the result of a request, which is `None` if it failed.
     pub(super) fn granted(&mut self, grant: Option<Grant>) {
         let Some(requested_at) = self.requested_at.take() else { return };
-        self.next_at = requested_at.after(RENEW_INTERVAL.min(self.duration / 4));
-        if let Some(Grant { leases, share }) = grant {
+        self.next_at = requested_at.after(request_interval(self.duration));
+        if let Some(Grant { leases, share, age }) = grant {
             self.tokens = leases.into_iter().filter(|(bucket, token)| self.lost.get(bucket) != Some(token)).collect();
             self.share = share;
-            self.valid_until = valid_until(requested_at, self.duration);
+            self.valid_until = requested_at.after(usable_part(self.duration).saturating_sub(age));
         }
     }
 
@@ -108,7 +121,16 @@ mod tests {
         leases.request(now, |_| true).unwrap();
         leases.lost(0, 7);
         leases.lost(1, 7);
-        leases.granted(Some(Grant { leases: vec![(0, 7), (1, 9), (2, 7)], share: 3 }));
+        leases.granted(Some(Grant { leases: vec![(0, 7), (1, 9), (2, 7)], share: 3, age: Duration::ZERO }));
         assert_eq!(Vec::from_iter(leases.readable(now)), [(1, 9), (2, 7)]);
+    }
+
+    #[test]
+    fn lease_that_was_not_renewed_ends_by_its_age() {
+        let at = |seconds| Moment::since_origin(Duration::from_secs(seconds));
+        let mut leases = Leases::new(Duration::from_secs(10), at(0));
+        leases.request(at(0), |_| true).unwrap();
+        leases.granted(Some(Grant { leases: vec![(0, 7)], share: 1, age: Duration::from_secs(3) }));
+        assert_eq!((leases.token(0, at(4)), leases.token(0, at(5))), (Some(7), None));
     }
 }

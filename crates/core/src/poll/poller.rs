@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::batch::{Batch, OrderKey};
-use super::leases::{Leases, valid_until};
+use super::leases::{Leases, idle_renewal_age, request_interval, valid_until};
 use super::pace::Pace;
 use super::publisher::{Fatal, Publisher};
 use super::work_time::WorkTime;
@@ -227,10 +227,20 @@ impl Poller {
                 !self.busy.contains_key(&bucket) && open.all(|outcomes| outcomes.bucket != bucket)
             };
             if let Some(released) = self.leases.request(now, is_idle) {
-                return Some(Request::Lease(released));
+                return Some(self.lease_request(released, now));
             }
         }
         self.next_write(now).or_else(|| self.next_read(now))
+    }
+
+    /// An instance with work renews its leases each time, so that a stall of the database rarely costs it a batch.
+    fn lease_request(&self, released: Vec<u8>, now: Moment) -> Request {
+        let lease = self.settings.lease;
+        let has_work = !self.publisher.batches.is_empty() || !self.unwritten.is_empty();
+        if has_work || !released.is_empty() || now.since(self.active_at) < request_interval(lease) {
+            return Request::Lease(released);
+        }
+        Request::IdleLease(idle_renewal_age(lease))
     }
 
     /// Handles the result of a lease request, which is `None` if it failed.
@@ -592,7 +602,7 @@ mod tests {
         let now = Moment::since_origin(Duration::ZERO);
         let mut poller = Poller::new(Settings::default(), 0, now);
         poller.leases.request(now, |_| true).unwrap();
-        poller.leased(Some(Grant { leases: vec![(0, 7), (1, 7), (2, 9)], share: 3 }));
+        poller.leased(Some(Grant { leases: vec![(0, 7), (1, 7), (2, 9)], share: 3, age: Duration::ZERO }));
         // The instance has leased bucket 2 again since it read those rows.
         let held = [0, 1, 2].map(|bucket| Outcomes { bucket, token: 7, ..Outcomes::default() });
         poller.retried(&held, &[0, 2]);

@@ -54,13 +54,10 @@ fn server(server: &Server, found: &mut Vec<Finding>) {
     }
     found.extend(no_logical_wal(server));
     if !server.is_direct {
-        let message = "the connection goes through a pooler, which drops startup options or switches server processes";
-        found.push(Finding::error(
-            codes::POOLER_DETECTED,
-            "source.url",
-            message,
-            "connect directly to PostgreSQL's own port",
-        ));
+        let message = "the connection goes through a pooler, which drops startup options or switches server \
+                       processes. A relay cannot prune or fill through it";
+        let remedy = "connect directly to PostgreSQL's own port, or use poll mode";
+        found.push(Finding::error(codes::POOLER_DETECTED, "source.url", message, remedy));
     }
     found.extend(encoding(&server.encoding));
     if server.max_slot_wal_keep_mb < 0 {

@@ -188,6 +188,7 @@ pub async fn may_use_schema(session: &Session, schema: &str) -> Result<bool, Err
 /// Takes a session-level advisory lock that prevents concurrent repairs of the slot. If another session holds the lock,
 /// the inner error contains its pid.
 pub async fn lock(session: &Session, slot: &SlotName) -> Result<Result<(), Option<i32>>, Error> {
+    session.require_own_backend("a repair")?;
     let name = slot.as_str();
     let row = session.query_one(&format!("SELECT pg_try_advisory_lock({KEY})"), &[&name]).await?;
     if field(&row, 0)? {

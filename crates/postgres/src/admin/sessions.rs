@@ -89,7 +89,11 @@ pub async fn is_other_program(session: &Session, pid: u32) -> Result<bool, Error
 }
 
 /// Shows, until the session ends, that it waits for a slot with another configuration than the active instance's.
+///
+/// # Errors
+/// The session is shared, or has ended.
 pub async fn announce_different_standby(session: &Session, slot: &SlotName) -> Result<(), Error> {
+    session.require_own_backend("a standby's announcement")?;
     let lock = "SELECT pg_try_advisory_lock_shared($1, hashtext($2))";
     session.query(lock, &[&DIFFERENT_STANDBY, &slot.as_str()]).await.map(drop)
 }

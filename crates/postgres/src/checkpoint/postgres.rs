@@ -168,7 +168,7 @@ impl PostgresStore {
         let is_usable = self.session.as_ref().is_some_and(|session| !session.is_closed());
         if !is_usable {
             let session = Session::connect(&self.connection, self.statement_timeout).await?;
-            session.execute_batch("SET synchronous_commit = on; SET default_transaction_read_only = off").await?;
+            session.commit_durably().await?;
             return Ok(self.session.insert(session));
         }
         self.session.as_ref().ok_or(SqlError::Ended)

@@ -144,6 +144,13 @@ pub enum Error {
         /// Why not.
         reason: String,
     },
+    /// Unstable. The work needs a backend of its own, and a pooler has dropped the start-up options.
+    #[doc(hidden)]
+    #[error("[pooler_detected] {work} needs a server connection of its own, but source.url leads to a pooler")]
+    SharedBackend {
+        /// The work, as a noun phrase.
+        work: &'static str,
+    },
 }
 
 impl fmt::Display for Phase {
@@ -158,6 +165,10 @@ impl fmt::Display for Phase {
 }
 
 impl ServerError {
+    fn is_refusal_of_options(&self) -> bool {
+        self.sqlstate.as_deref() == Some("08P01") && self.message.contains("startup parameter")
+    }
+
     /// Returns walpost's stable error code for the SQLSTATE.
     fn code(&self) -> &'static str {
         match self.sqlstate.as_deref().unwrap_or_default() {
@@ -197,6 +208,13 @@ impl Error {
     #[must_use]
     pub fn is_denied(&self) -> bool {
         self.sqlstate() == Some("42501")
+    }
+
+    /// Unstable. Returns whether a pooler has refused the login because of the start-up options.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_refusal_of_options(&self) -> bool {
+        matches!(self, Self::Server { error, .. } if error.is_refusal_of_options())
     }
 
     /// Returns whether the session is gone. The server's last message (`admin_shutdown`) can answer the next statement.

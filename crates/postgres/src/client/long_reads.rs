@@ -39,12 +39,16 @@ const CHECK_INTERVAL: &str = "250 ms";
 /// The SQLSTATE with which the server's loop returns the PID of the waiting process. A `DO` block has no result.
 const YIELDED: &str = "WP001";
 
+/// The name under which a stateless session repeats its mark.
+const REPEATED_MARK: &str = "long read";
+
 /// Marks a session until it ends or is [unmarked](unmark).
 ///
-/// A stateless session gets no mark, and marks the transaction of each long read instead. Behind a pooler, the mark
-/// would stay on a server connection that other clients use next, and the server's loop could terminate one of them.
+/// A stateless session marks each of its transactions instead. Behind a pooler, a session's mark would stay on a server
+/// connection that other clients use next, and the server's loop could terminate one of them.
 pub async fn mark(session: &Session) -> Result<(), Error> {
     if session.is_stateless() {
+        session.repeat(REPEATED_MARK, format!("pg_catalog.pg_advisory_xact_lock_shared({CLASS}, {})", *PROCESS));
         return Ok(());
     }
     session.execute_batch(&format!("SELECT pg_advisory_lock_shared({CLASS}, {})", *PROCESS)).await
@@ -53,6 +57,7 @@ pub async fn mark(session: &Session) -> Result<(), Error> {
 /// Removes a session's mark.
 pub async fn unmark(session: &Session) -> Result<(), Error> {
     if session.is_stateless() {
+        session.stop_repeating(REPEATED_MARK);
         return Ok(());
     }
     session.execute_batch(&format!("SELECT pg_advisory_unlock_shared({CLASS}, {})", *PROCESS)).await
@@ -109,7 +114,7 @@ pub async fn end_when_blocking(session: &Session) -> Result<Option<i32>, Error> 
              END LOOP;
          END $$"
     );
-    match session.execute_batch(&statement).await {
+    match session.execute_bare(&statement).await {
         Err(Error::Server { error, .. }) if error.sqlstate.as_deref() == Some(YIELDED) => {
             Ok(error.detail.and_then(|pid| pid.parse().ok()))
         }

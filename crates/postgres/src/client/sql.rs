@@ -7,7 +7,7 @@
 //! a frozen or unreachable server cannot enforce its own.
 //!
 //! A statement takes one round trip. Statements that are awaited together share it, and the server runs them in order.
-//! Behind a pooler, they are sent one transaction at a time instead.
+//! Behind a pooler, they are sent one transaction at a time instead, and [`backend`] says how one is detected.
 //! Cast a result column whose type is not built in, because the client would have to ask for that type in mid-result.
 //!
 //! A session can hang while the server is healthy, and its watcher then reports nothing. A caller that detects this
@@ -15,11 +15,13 @@
 //!
 //! A session never reconnects. Its owner opens a new one.
 
+mod backend;
 mod client_check;
 mod facts;
 mod gate;
 mod plans;
 mod pooled;
+mod settings;
 mod transport;
 
 use std::collections::HashMap;
@@ -43,6 +45,7 @@ pub(crate) use self::plans::abandon_plans;
 pub(crate) use self::pooled::TextRow;
 use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
 use crate::client::error::{Error, Phase};
+use crate::client::protection::Protection;
 
 type Parameter<'a> = &'a (dyn ToSql + Sync);
 
@@ -64,10 +67,15 @@ pub(crate) const BACKGROUND_WRITE: &str = "SET LOCAL synchronous_commit = local;
 pub struct Session {
     client: Client,
     endpoint: Endpoint,
+    protection: Protection,
     end: watch::Sender<Option<Arc<Error>>>,
     statement_timeout: Duration,
     /// For a stateless session, the statement that applies its settings to one transaction.
     local_settings: Option<String>,
+    repeated: Mutex<settings::Repeated>,
+    /// The statement that sets the isolation level and the access mode of a stateless session's transactions.
+    transaction_mode: &'static str,
+    is_shared: bool,
     peer: pooled::Peer,
     /// The prepared statements of [`Session::query_prepared`].
     prepared: Mutex<HashMap<&'static str, Statement>>,
@@ -136,7 +144,7 @@ impl Session {
         let settings = &settings.with_current_login();
         let config = config(settings, statement_timeout);
         let log_in = |attempt| transport::log_in(settings, endpoint, config.clone(), attempt);
-        let transport::LoggedIn { client, connection, endpoint, gate } =
+        let transport::LoggedIn { client, connection, endpoint, protection, gate } =
             attempt::connect(settings, endpoint, log_in).await?;
         let end = watch::Sender::new(None);
         let notify = end.clone();
@@ -151,9 +159,13 @@ impl Session {
         let mut session = Self {
             client,
             endpoint,
+            protection,
             end,
             statement_timeout,
             local_settings,
+            repeated: Mutex::default(),
+            transaction_mode: pooled::READ_COMMITTED,
+            is_shared: false,
             peer: pooled::Peer::Server,
             prepared: Mutex::default(),
             plans: Mutex::default(),
@@ -161,44 +173,24 @@ impl Session {
             answered_at: Mutex::new(Instant::now()),
             is_observer: false,
         };
-        if let Some(gate) = gate {
-            gate.set(true);
-            let (peer, checks_client) = session.identify_peer(settings.application_name()).await?;
-            session.peer = peer;
-            if checks_client {
-                session.local_settings = Some(pooled::with_client_check(statement_timeout));
+        if !settings.is_stateless {
+            let claim = session.claim_backend(session.announced_pid().await);
+            let (is_own, ()) = tokio::try_join!(biased; claim, session.reject_fenced(settings))?;
+            if is_own {
+                return Ok(session);
             }
-            gate.set(session.peer != pooled::Peer::Server);
-        } else {
-            tokio::try_join!(biased; session.undo_defaults(), session.reject_fenced(settings))?;
         }
+        gate.set(true);
+        let (peer, checks_client) = session.identify_peer(settings.application_name()).await?;
+        session.peer = peer;
+        if checks_client {
+            session.local_settings = Some(pooled::with_client_check(statement_timeout));
+        }
+        if !settings.is_stateless {
+            session.share_backend().await?;
+        }
+        gate.set(session.peer != pooled::Peer::Server);
         Ok(session)
-    }
-
-    /// Overrides the server, database and role defaults that would break the session. `idle_session_timeout`
-    /// (PostgreSQL 14) would end it while idle, and `default_transaction_read_only` would block all writes.
-    ///
-    /// It also turns the [check of the client](client_check) on, where the server has it.
-    async fn undo_defaults(&self) -> Result<(), Error> {
-        // Creating a slot waits for locks of running transactions; `statement_timeout` limits that wait. The stores'
-        // upserts rely on READ COMMITTED. Older servers lack some settings, and `pg_settings` takes milliseconds to read.
-        let undo = |further: &str| {
-            format!(
-                "SELECT pg_catalog.set_config(name, value, false)
-                 FROM (VALUES ('transaction_timeout', '0'), ('idle_session_timeout', '0'), ('lock_timeout', '0'),
-                              ('idle_in_transaction_session_timeout', '0'), ('default_transaction_read_only', 'off'),
-                              ('default_transaction_isolation', 'read committed'){further}) AS setting (name, value)
-                 WHERE pg_catalog.current_setting(name, true) IS NOT NULL"
-            )
-        };
-        if client_check::may_be_supported() {
-            let with_check = undo(&format!(", ('{}', '{}')", client_check::SETTING, client_check::INTERVAL));
-            match self.execute_batch(&with_check).await {
-                Err(error) if client_check::note_rejection(&error) => {}
-                result => return result,
-            }
-        }
-        self.execute_batch(&undo("")).await
     }
 
     /// Unstable. Lets a stateless session's transactions run to their end even if this process dies. A poller's do so,
@@ -243,6 +235,16 @@ impl Session {
     /// # Errors
     /// A statement failed, in which case the later ones did not run, or the server did not respond.
     pub async fn execute_batch(&self, statements: &str) -> Result<(), Error> {
+        if self.is_shared {
+            let start = format!("{}; {}", self.transaction_mode, self.local_settings());
+            return self.execute_bare(&format!("{start}; {statements}")).await;
+        }
+        self.execute_bare(statements).await
+    }
+
+    /// Like [`execute_batch`](Self::execute_batch), but a shared session does not put its settings first. Use it for
+    /// statements that begin, continue or end a transaction.
+    pub(crate) async fn execute_bare(&self, statements: &str) -> Result<(), Error> {
         self.with_timeout(self.client.batch_execute(statements)).await
     }
 
@@ -252,6 +254,11 @@ impl Session {
         if self.is_stateless() {
             return Box::pin(self.query_unnamed(statement, parameters)).await;
         }
+        self.query_bare(statement, parameters).await
+    }
+
+    /// Like [`query`](Self::query), for a statement of a transaction that has [begun](Self::begin).
+    pub(crate) async fn query_bare(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Error> {
         Box::pin(self.with_timeout(self.client.query_typed(statement, &pooled::typed(parameters)))).await
     }
 
@@ -311,8 +318,11 @@ impl Session {
     }
 
     /// Runs a statement and returns its rows as they arrive. The session runs nothing else until all are read. A
-    /// stateless session must have [begun](Self::begin) a transaction.
+    /// session of poll mode must have [begun](Self::begin) a transaction.
     pub(crate) async fn stream(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Results, Error> {
+        if self.is_shared {
+            return Box::pin(self.stream_alone(statement, parameters)).await;
+        }
         let rows = self.with_timeout(self.client.query_typed_raw(statement, pooled::typed(parameters))).await?;
         Ok(Results::Streamed(Box::pin(rows)))
     }
@@ -347,6 +357,9 @@ impl Session {
         statement: &str,
         parameters: &[Parameter<'_>],
     ) -> Result<Row, Error> {
+        if self.is_stateless() {
+            return pooled::only(Box::pin(self.query_unnamed_within(limit, statement, parameters)).await?);
+        }
         let set = |limit: Duration| format!("SET statement_timeout = {}", limit.as_millis());
         self.execute_batch(&set(limit)).await?;
         let result = within(limit.saturating_add(RESPONSE_GRACE), self.client.query_one(statement, parameters)).await;
@@ -393,17 +406,6 @@ impl Session {
         }
     }
 
-    /// Unstable. Makes each statement give up after it has waited this long for a lock.
-    #[doc(hidden)]
-    pub async fn limit_lock_waits(&mut self, limit: Duration) -> Result<(), Error> {
-        let millis = limit.as_millis();
-        let Some(settings) = &mut self.local_settings else {
-            return self.execute_batch(&format!("SET lock_timeout = {millis}")).await;
-        };
-        *settings += &format!(", pg_catalog.set_config('lock_timeout', '{millis}', true)");
-        Ok(())
-    }
-
     /// Unstable. Declares that the session only looks at another role's relay. It then needs no privilege to write to
     /// walpost's tables, or to replicate.
     #[doc(hidden)]
@@ -424,6 +426,13 @@ impl Session {
         &self.endpoint
     }
 
+    /// Unstable. Returns whether the connection is encrypted, and how far the server is verified.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn protection(&self) -> Protection {
+        self.protection
+    }
+
     /// Returns whether the session has ended.
     #[must_use]
     pub fn is_closed(&self) -> bool {
@@ -442,6 +451,7 @@ impl Session {
         &mut self,
         statements: impl IntoIterator<Item = (&'a str, Option<Duration>)>,
     ) -> Result<(), Error> {
+        self.require_own_backend("the set-up of WAL mode")?;
         let ours = self.statement_timeout;
         let after = |limit: Option<Duration>| limit.unwrap_or(ours).saturating_add(RESPONSE_GRACE);
         let transaction = within(after(None), self.client.transaction()).await?;
@@ -561,8 +571,9 @@ pub(crate) mod tests {
     /// Acts as a server that accepts any login, sends one of `responses` for each message, and then hangs.
     async fn answer_and_freeze(mut client: TcpStream, responses: Vec<Vec<u8>>) -> std::io::Result<()> {
         const WELCOME: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
-        let mut ignored = [0; 1024];
-        for response in [WELCOME, DONE].into_iter().chain(responses.iter().map(Vec::as_slice)) {
+        const SETTINGS_CHANGED: &[u8] = b"C\0\0\0\x0DSELECT 6\0Z\0\0\0\x05I";
+        let mut ignored = [0; 4096];
+        for response in [WELCOME, SETTINGS_CHANGED].into_iter().chain(responses.iter().map(Vec::as_slice)) {
             let _ = client.read(&mut ignored).await?;
             client.write_all(response).await?;
         }

@@ -117,8 +117,7 @@ impl DlqAdmin {
     /// The database cannot be reached.
     pub async fn connect(connection: &ConnectionSettings, relay: impl Into<String>) -> Result<Self, Error> {
         let session = Session::connect(connection, READ_TIMEOUT).await?;
-        let settings = "SET synchronous_commit = on; SET default_transaction_read_only = off";
-        let ((), encoding) = tokio::try_join!(session.execute_batch(settings), inspect::encoding(&session))?;
+        let ((), encoding) = tokio::try_join!(session.commit_durably(), inspect::encoding(&session))?;
         let charset = Charset::of(&encoding);
         Ok(Self { session, relay: relay.into(), charset })
     }

@@ -136,12 +136,24 @@ impl RowReader {
     /// Connects with `row_security` off, so that a row-level security policy causes an error instead of hiding rows.
     async fn open(&self) -> Result<Session, SqlError> {
         let session = Session::connect(&self.connection, STATEMENT_TIMEOUT).await?;
-        session.execute_batch("SET row_security = off; SET default_transaction_read_only = on").await?;
+        session.set(&[("row_security", "off"), ("default_transaction_read_only", "on")]).await?;
         Ok(session)
     }
 }
 
 async fn read(session: &mut Session, statement: &str) -> Result<Vec<Bytes>, SqlError> {
+    if !session.is_stateless() {
+        return copy_lines(session, statement).await;
+    }
+    // A COPY takes several requests, and a pooler keeps its server connection only within a transaction.
+    session.begin().await?;
+    let lines = copy_lines(session, statement).await;
+    let committed = session.commit().await;
+    let lines = lines?;
+    committed.map(|()| lines)
+}
+
+async fn copy_lines(session: &mut Session, statement: &str) -> Result<Vec<Bytes>, SqlError> {
     let failed = |error| SqlError::from_sql(error, Phase::Query);
     lines_of(session.client_mut().copy_out(statement).await.map_err(failed)?).await.map_err(failed)
 }

@@ -213,9 +213,9 @@ pub(super) fn totals() -> String {
 /// It also returns the deferred entries in `$4`. If there is no room for all, the oldest go first.
 ///
 /// The query skips through the index from one queue with a mark to the next, so a long queue costs no more than a short
-/// one, and a queue without marks costs nothing. From each queue whose head is marked, it takes the entries up to the
-/// first unmarked one. The queues and the deferred entries share the limit equally, because the next poll waits for
-/// the slowest queue. A drop need not wait for a deferred head.
+/// one, and a queue without marks costs nothing. It stops after [`MAX_MARKED_HEADS`] queues that have work. From each
+/// queue whose head is marked, it takes the entries up to the first unmarked one. The queues and the deferred entries
+/// share the limit equally, because the next poll waits for the slowest queue. A drop need not wait for a deferred head.
 pub(super) fn marked(blocking: Blocking) -> String {
     let is_queued = blocking.is_queued();
     let head = blocking.head_of("marked_queues.queue");
@@ -234,9 +234,13 @@ pub(super) fn marked(blocking: Blocking) -> String {
              ) AS next_queue
          ), heads AS (
              SELECT queue, head.* FROM marked_queues CROSS JOIN LATERAL {head} AS head
+             WHERE {IS_MARKED} OR ({IS_DEFERRED} AND (
+                 SELECT true FROM walpost.dead_letter
+                 WHERE relay = $1 AND state = 'drop' AND queue BETWEEN marked_queues.queue AND marked_queues.queue
+                 ORDER BY queue, id LIMIT 1))
+             LIMIT {MAX_MARKED_HEADS}
          ), marked_heads AS (
-             SELECT * FROM (SELECT queue, id FROM heads WHERE {IS_MARKED} LIMIT {MAX_MARKED_HEADS}) AS first_heads
-             ORDER BY id LIMIT $2::bigint
+             SELECT queue, id FROM heads WHERE {IS_MARKED} ORDER BY id LIMIT $2::bigint
          ), ready AS (
              SELECT front.id
              FROM marked_heads CROSS JOIN LATERAL (

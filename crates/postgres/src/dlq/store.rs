@@ -183,7 +183,7 @@ impl DlqTable {
             None => {
                 self.written_lsn = None;
                 let session = Session::connect(&self.connection, STATEMENT_TIMEOUT).await?;
-                session.execute_batch("SET synchronous_commit = on; SET default_transaction_read_only = off").await?;
+                session.commit_durably().await?;
                 Ok(session)
             }
         }
@@ -240,11 +240,11 @@ impl DlqTable {
 
 async fn transact(session: &Session, statements: &[Statement<'_>]) -> Result<Vec<Row>, SqlError> {
     let mut rows = Vec::new();
-    session.execute_batch("BEGIN").await?;
+    session.begin().await?;
     for (statement, parameters) in statements {
-        rows.extend(session.query(statement, parameters).await?);
+        rows.extend(session.query_bare(statement, parameters).await?);
     }
-    session.execute_batch("COMMIT").await?;
+    session.commit().await?;
     Ok(rows)
 }
 

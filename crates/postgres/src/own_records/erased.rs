@@ -95,7 +95,7 @@ pub async fn record(
     let positions: Vec<String> = entries.iter().map(|entry| entry.commit_lsn.to_string()).collect();
     let ordinals: Vec<i64> = entries.iter().map(|entry| entry.ordinal).collect();
     let system = system.0.to_string();
-    session.execute_batch("SET synchronous_commit = on").await?;
+    session.commit_durably().await?;
     session
         .query(
             RECORD,

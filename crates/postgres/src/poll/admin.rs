@@ -6,7 +6,7 @@ use walpost_core::continuity::Period;
 use walpost_core::dlq::admin::{CauseKind, Filter, State, TimeBound};
 use walpost_core::poll::BUCKETS;
 
-use super::sql::{NO_SORT, Sql, array};
+use super::sql::{NO_SORT, Sql, array, opaque};
 use super::time::TimeColumn;
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
@@ -69,24 +69,23 @@ impl PolledTable {
         let Sql { table, name, is_ready, is_timed, may_block, is_parked, is_dead, columns, statuses, .. } = &self.sql;
         let Columns { status, attempt_count, .. } = columns;
         let is_due = self.sql.is_due("now()");
-        let count = |condition: String| format!("(SELECT count(*) FROM {table} WHERE {condition})");
-        let is_new = format!("{is_timed} AND coalesce({attempt_count}, 0) <= 0");
+        let is_new = format!("coalesce({attempt_count}, 0) <= 0");
         let is_claimed = match self.options.statuses.processing == self.options.statuses.pending {
             true => "false".to_owned(),
             false => format!("{status} = {}", statuses.processing),
         };
-        let ready = count(is_ready.clone());
-        let due = count(format!("{is_new} AND ({is_due} OR {is_claimed})"));
-        let scheduled = count(format!("{is_new} AND NOT ({is_due}) AND NOT {is_claimed}"));
-        let retrying = count(format!("{is_timed} AND {attempt_count} > 0"));
-        let parked = count(format!("({may_block}) AND {is_parked}"));
-        let dead = count(format!("({may_block}) AND {is_dead}"));
-        let oldest_ready = self.sql.oldest_ready_age(self.time.as_ref());
         let counts = format!(
-            "SELECT {ready} + {due} AS pending, {scheduled} AS scheduled, {retrying} AS retrying, {parked} AS parked, \
-                 {dead} AS dead, {oldest_ready} AS oldest_ready"
+            "SELECT ready + due AS pending, scheduled, retrying, parked, dead
+             FROM (SELECT count(*) AS ready FROM {table} WHERE {is_ready}) AS ready_rows,
+                  (SELECT count(*) FILTER (WHERE {is_new} AND ({is_due} OR {is_claimed})) AS due,
+                          count(*) FILTER (WHERE {is_new} AND NOT ({is_due}) AND NOT {is_claimed}) AS scheduled,
+                          count(*) FILTER (WHERE {attempt_count} > 0) AS retrying
+                   FROM {table} WHERE {is_timed}) AS timed_rows,
+                  (SELECT count(*) FILTER (WHERE {is_parked}) AS parked, count(*) FILTER (WHERE {is_dead}) AS dead
+                   FROM {table} WHERE {may_block}) AS blocking_rows"
         );
-        let row = session.text_row(&counts).await?;
+        let age = format!("SELECT {} AS oldest_ready", self.sql.oldest_ready_age(self.time.as_ref()));
+        let [row, age] = session.text_row_of_each(&format!("{counts}; {age}")).await?;
         let pollers = format!(
             "SELECT instance, \
                  (SELECT count(*) FROM walpost.lease WHERE outbox = p.outbox AND owner = instance) AS leases \
@@ -102,7 +101,7 @@ impl PolledTable {
             retrying: row.parse("retrying")?,
             parked: row.parse("parked")?,
             dead: row.parse("dead")?,
-            oldest_ready: seconds(&row, "oldest_ready"),
+            oldest_ready: seconds(&age, "oldest_ready"),
             instances,
         })
     }
@@ -119,17 +118,17 @@ impl PolledTable {
         let buckets: Vec<String> = (0..BUCKETS).map(|bucket| bucket.to_string()).collect();
         let count = format!(
             "{NO_SORT};
-             SELECT (SELECT count(*) FROM {table} WHERE {is_ready})
-                  + (SELECT count(*) FROM (
-                         SELECT FROM {table} WHERE {is_timed} AND {bucket} = ANY ('{{{}}}') AND {is_near}
-                           AND ({is_due} OR {attempt_count} > 0 OR {status} <> {})
-                         ORDER BY {bucket}, {next}) AS near)
-                  + (SELECT count(*) FROM {table} WHERE ({may_block}) AND {is_timed} AND {attempt_count} > 0
-                       AND ({is_near}) IS NOT TRUE)",
+             SELECT count(*) FROM {table} WHERE {is_ready};
+             SELECT count(*) FROM (
+                 SELECT FROM {table} WHERE {is_timed} AND {bucket} = ANY ('{{{}}}') AND {is_near}
+                   AND ({is_due} OR {attempt_count} > 0 OR {status} <> {})
+                 ORDER BY {bucket}, {next}) AS near;
+             SELECT count(*) FROM {table} WHERE ({may_block}) AND {is_timed} AND {attempt_count} > 0
+               AND ({is_near}) IS NOT TRUE",
             buckets.join(","),
             statuses.pending
         );
-        session.text_row(&count).await?.number(0)
+        session.text_rows(&count).await?.iter().map(|row| row.number::<u64>(0)).sum()
     }
 
     /// Returns whether the table has a column that gives the age of its rows.
@@ -244,7 +243,7 @@ impl PolledTable {
     /// Makes these sent rows ready again, and returns their number.
     pub async fn requeue(&self, session: &Session, ids: &[i64]) -> Result<u64, Error> {
         let Sql { columns: Columns { id, .. }, is_sent, .. } = &self.sql;
-        let condition = format!("{id} = ANY ({}) AND {is_sent}", array(ids.iter().copied()));
+        let condition = format!("{id} = ANY ({}) AND {is_sent}", opaque(&array(ids.iter().copied())));
         self.make_ready(session, &condition).await
     }
 

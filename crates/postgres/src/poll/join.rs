@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::lease::is_fresh;
 use super::sql::{after, oid_of};
 use super::{Instance, PolledTable};
 use crate::client::error::Error;
@@ -95,13 +96,19 @@ impl SharedSettings {
 
     fn join_statement(&self, table: &PolledTable, me: &str) -> String {
         let outbox = &table.sql.name;
-        let expiry = after(table.options.settings.lease);
+        let lease = table.options.settings.lease;
+        let expiry = after(lease);
+        // The lease request renews the row. This statement must only keep it from expiring before that.
+        let is_fresh = is_fresh(lease, lease * 3 / 4);
         format!(
             "WITH other AS ({}), joined AS (
                  INSERT INTO walpost.poller (outbox, instance, expires_at, settings)
-                 SELECT {outbox}, {me}, {expiry},
-                     jsonb_build_object('version', {VERSION}, 'table_oid', {}::int8, 'shared', {}, 'profile', {}::jsonb)
-                 WHERE NOT EXISTS (TABLE other)
+                 SELECT {outbox}, {me}, {expiry}, ours
+                 FROM jsonb_build_object('version', {VERSION}, 'table_oid', {}::int8, 'shared', {}, 'profile', {}::jsonb)
+                     AS ours
+                 WHERE NOT EXISTS (TABLE other) AND NOT EXISTS (
+                     SELECT FROM walpost.poller
+                     WHERE outbox = {outbox} AND instance = {me} AND settings = ours AND {is_fresh})
                  ON CONFLICT (outbox, instance)
                  DO UPDATE SET expires_at = excluded.expires_at, settings = excluded.settings
              )

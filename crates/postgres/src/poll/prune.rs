@@ -6,7 +6,7 @@
 use walpost_core::time::Timestamp;
 
 use super::PolledTable;
-use super::sql::{Sql, array};
+use super::sql::{Sql, array, opaque};
 use crate::client::error::Error;
 use crate::client::long_reads;
 use crate::client::sql::{FINISH_WITHOUT_CLIENT, Results, Session, field};
@@ -152,14 +152,15 @@ impl Pruning<'_> {
     /// The rows cannot be deleted. The session must not be used again.
     #[doc(hidden)]
     pub async fn commit_and_count(&self) -> Result<u64, Error> {
-        let Sql { table, columns, prepare_triggers, .. } = self.sql;
+        let Sql { table, columns, version, prepare_triggers, .. } = self.sql;
         let id = &columns.id;
-        let ids = array(self.ids.iter().copied());
-        let versions = array(self.versions.iter().copied());
-        // The subqueries hide the size of the arrays from the planner, which then always hashes them.
-        let is_unchanged = self.sql.is_among(&format!("SELECT unnest((SELECT {ids})), unnest((SELECT {versions}))"));
+        let ids = opaque(&array(self.ids.iter().copied()));
+        let versions = opaque(&array(self.versions.iter().copied()));
+        // `width_bucket` finds an ID's places in the sorted list by binary search. Several partitions can have that ID.
+        // With `IN`, the server would build a hash table for each partition.
+        let places = format!("width_bucket({id}::int8 - 1, {ids}) + 1 : width_bucket({id}::int8, {ids})");
         let delete = self.recorder.around(&format!(
-            "DELETE FROM {table} WHERE {is_unchanged} AND {id} = ANY (ARRAY(
+            "DELETE FROM {table} WHERE {version} = ANY (({versions})[{places}]) AND {id} = ANY (ARRAY(
                  SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED))"
         ));
         let statements =

@@ -21,6 +21,7 @@ use walpost_core::router::{Binding, Routed};
 use walpost_core::table::description::{ColumnDescription, Description, TypeKind};
 use walpost_core::time::Timestamp;
 
+use self::statements::BlockerSearch;
 use super::PolledTable;
 use super::held::HeldOutcomes;
 use super::rejected::RejectedRows;
@@ -51,6 +52,9 @@ const FEATURE_NOT_SUPPORTED: &str = "0A000";
 /// While the table is quiet, reads start with a cheap probe. This often, one runs in full to notice a changed table.
 const FULL_READ_INTERVAL: Duration = Duration::from_secs(1);
 
+/// After a read of a partitioned table has seen a blocking row, the reads look up each key for this long.
+const KEY_LOOKUP_PERIOD: Duration = Duration::from_secs(5);
+
 /// How long a read waits for registered schemas, and how often it checks.
 const SCHEMA_WAIT: Duration = Duration::from_secs(1);
 const SCHEMA_INTERVAL: Duration = Duration::from_millis(5);
@@ -71,6 +75,8 @@ pub struct Reader {
     server_time: Duration,
     /// When the last full read ended, if it found at most one row.
     quiet_at: Option<Instant>,
+    /// When a read of a partitioned table last saw a blocking row.
+    blocker_seen_at: Option<Instant>,
     /// The conditions that leave out the rows whose outcomes are held.
     exclusions: String,
     /// The rows that cannot be claimed or made ready.
@@ -118,6 +124,7 @@ impl Reader {
             table_oid: None,
             server_time: Duration::ZERO,
             quiet_at: None,
+            blocker_seen_at: None,
             exclusions: String::new(),
             rejected: RejectedRows::default(),
             table,
@@ -150,14 +157,25 @@ impl Reader {
         Ok(found)
     }
 
+    fn blocker_search(&self) -> BlockerSearch {
+        if self.table.shape.kind != 'p' {
+            BlockerSearch::IfAny
+        } else if self.blocker_seen_at.is_some_and(|at| at.elapsed() < KEY_LOOKUP_PERIOD) {
+            BlockerSearch::EachKey
+        } else {
+            BlockerSearch::OnlyAny
+        }
+    }
+
     async fn read_in_full(
         &mut self,
         session: &Session,
         read: &Read,
         now: Timestamp,
     ) -> Result<Option<Vec<Rows>>, Error> {
+        let search = self.blocker_search();
         let select = if self.table.options.settings.is_ordered {
-            self.statement(session, read)
+            self.statement(session, read, search)
         } else {
             let claim = |exclusion: &str| statements::claim(session, &self.table, read, exclusion);
             let claim = self.rejected.run(&self.table.sql, session, claim).await?.pop();
@@ -174,16 +192,22 @@ impl Reader {
         let mut partials = Vec::new();
         let mut outcome = Ok(());
         let mut is_unchanged = false;
+        let mut needs_lookups = false;
         let visit = |row: TextRow| match row.len() {
             SHAPE_FIELDS => {
                 is_unchanged = row.named("shape").is_ok_and(|shape| shape == Some(&self.shape));
                 self.table_oid = row.parse("attrelid").ok();
                 self.server_time += server_time(&row);
             }
+            _ if search == BlockerSearch::OnlyAny && row.is_true(IS_BLOCKED) => needs_lookups = true,
             _ if outcome.is_ok() => outcome = self.add(row, &mut partials, read, now),
             _ => {}
         };
         session.visit(&statements, visit).await.and(outcome)?;
+        if needs_lookups {
+            self.blocker_seen_at = Some(Instant::now());
+            return Box::pin(self.read_in_full(session, read, now)).await;
+        }
         let until = Instant::now() + SCHEMA_WAIT;
         if is_unchanged {
             for partial in &mut partials {

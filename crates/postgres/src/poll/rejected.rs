@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
 
-use super::sql::{LONG_WAIT, SHORT_WAIT, Sql, array};
+use super::sql::{LONG_WAIT, SHORT_WAIT, Sql, array, opaque};
 use crate::client::error::Error;
 use crate::client::sql::{Session, TextRow};
 
@@ -121,7 +121,7 @@ impl RejectedRows {
 async fn rejection(sql: &Sql, session: &Session, change: &str, ids: &[i64]) -> Result<Option<String>, Error> {
     let Sql { table, is_open, columns, .. } = sql;
     let id = &columns.id;
-    let ids = array(ids.iter().copied());
+    let ids = opaque(&array(ids.iter().copied()));
     // BEGIN comes last, so that an error leaves no transaction open. It takes in the statements before it.
     let trial = format!(
         "SET CONSTRAINTS ALL IMMEDIATE;

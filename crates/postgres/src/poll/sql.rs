@@ -345,6 +345,11 @@ pub(super) fn array<T: Into<i64>>(numbers: impl IntoIterator<Item = T>) -> Strin
     format!("'{{{}}}'::int8[]", numbers.join(","))
 }
 
+/// Hides a long array from the planner, which would otherwise estimate each of its elements for each partition.
+pub(super) fn opaque(array: &str) -> String {
+    format!("(SELECT {array})::int8[]")
+}
+
 /// Returns a FROM item with a row for each bucket.
 pub(super) fn buckets(buckets: impl IntoIterator<Item = u8>) -> String {
     format!("unnest({}) AS walpost_bucket", array(buckets))

@@ -7,7 +7,8 @@ use super::sql::{NO_SORT, Sql};
 use super::time::TimeColumn;
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
-use crate::client::sql::Session;
+use crate::client::identifier::quote_literal;
+use crate::client::sql::{Session, TextRow};
 
 /// The number of parked rows that one sweep releases.
 const RELEASED_ROWS: usize = 5000;
@@ -16,7 +17,7 @@ const RELEASED_ROWS: usize = 5000;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Sweep {
-    /// The number of released rows. Unless it is 0, the next three numbers were not counted.
+    /// The number of released rows. Unless it is 0, the rows that block their keys were not counted.
     pub released: u64,
     /// The number of dead rows.
     pub dead: u64,
@@ -32,6 +33,14 @@ pub struct Sweep {
     pub oldest_retrying: Option<Duration>,
 }
 
+/// What the first blocking row of each key shows.
+struct Heads {
+    /// The number of keys that have one.
+    count: u64,
+    /// A FROM item with the key and the ID of those that are parked, if any are.
+    parked: Option<String>,
+}
+
 impl PolledTable {
     /// Releases the parked rows of each key whose first blocking row is parked, and counts the rows that remain.
     ///
@@ -44,59 +53,96 @@ impl PolledTable {
     /// Unstable. Like [`sweep`](Self::sweep), but remembers the rows that cannot be released.
     #[doc(hidden)]
     pub async fn sweep_except(&self, session: &Session, rejected: &mut RejectedRows) -> Result<Sweep, Error> {
-        let mut rows = rejected.run(&self.sql, session, |exclusion| self.release(session, exclusion)).await?;
-        let row = rows.pop().ok_or_else(|| Error::Unexpected { what: "a row count", value: "0".to_owned() })?;
-        let dead: u64 = row.parse("dead")?;
-        let parked: u64 = row.parse("parked")?;
-        let all: u64 = row.parse("blocking")?;
-        let age = |column| row.parse(column).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        Ok(Sweep {
-            released: row.parse("released")?,
-            dead,
-            parked,
-            retrying: all - dead - parked,
-            blocked_keys: row.parse("blocked_keys")?,
-            oldest_ready: age("oldest_ready"),
-            oldest_retrying: age("oldest_retrying"),
-        })
+        let heads = self.heads(session).await?;
+        let mut released = 0;
+        if let Some(parked_heads) = &heads.parked {
+            let rows = rejected.run(&self.sql, session, |exclusion| self.release(parked_heads, exclusion)).await?;
+            released = rows.first().map_or(Ok(0), |row| row.parse("released"))?;
+        }
+        let sweep = Sweep { released, blocked_keys: heads.count, ..Sweep::default() };
+        self.with_counts(session, sweep).await
     }
 
-    fn release(&self, session: &Session, exclusion: &str) -> Update {
-        let sql @ Sql { table, key, may_block, is_parked, is_timed, is_dead, columns, .. } = &self.sql;
-        let time = self.time.as_ref().map_or("NULL::timestamptz".to_owned(), TimeColumn::instant);
-        let Columns { id, next_attempt_at, .. } = columns;
-        let head = |condition: &str| {
-            format!(
-                "SELECT {key} AS walpost_key, {id} AS walpost_first, {is_parked} AS walpost_is_parked {} LIMIT 1",
-                sql.blocking_rows(condition)
-            )
-        };
-        let first = head(&format!("{key} IS NOT NULL"));
-        let next = head(&format!("{key} > head.walpost_key"));
-        let heads =
-            format!("WITH RECURSIVE head AS (({first}) UNION ALL SELECT next.* FROM head, LATERAL ({next}) AS next)");
+    /// Skips through the index from one key to the next, so a key with many parked rows costs no more than another.
+    async fn heads(&self, session: &Session) -> Result<Heads, Error> {
+        let sql @ Sql { key, is_parked, columns: Columns { id, .. }, .. } = &self.sql;
+        let query = format!(
+            "WITH RECURSIVE head (walpost_key, walpost_first, walpost_is_parked, walpost_next_key) AS (
+                 SELECT NULL::int8, NULL::int8, false, '{lowest}'::int8
+                 UNION ALL
+                 SELECT next.*, nullif(next.walpost_key, {highest}) + 1 FROM head, LATERAL (
+                     SELECT {key} AS walpost_key, {id}::int8 AS walpost_first, {is_parked} AS walpost_is_parked
+                     {rows} LIMIT 1) AS next
+             )
+             SELECT count(walpost_key) AS count,
+                    (array_agg(walpost_key) FILTER (WHERE walpost_is_parked))[:{RELEASED_ROWS}] AS parked_keys,
+                    (array_agg(walpost_first) FILTER (WHERE walpost_is_parked))[:{RELEASED_ROWS}] AS parked_ids
+             FROM head",
+            lowest = i64::MIN,
+            highest = i64::MAX,
+            rows = sql.blocking_rows(&format!("{key} >= head.walpost_next_key")),
+        );
+        let row = session.text_row(&format!("{NO_SORT}; {}", session.planned(true, [], |[]| query))).await?;
+        let mut parked = None;
+        if let (Some(keys), Some(ids)) = (row.named("parked_keys")?, row.named("parked_ids")?) {
+            let arrays = format!("{}::int8[], {}::int8[]", quote_literal(keys), quote_literal(ids));
+            parked = Some(format!("unnest({arrays}) AS head (walpost_key, walpost_first)"));
+        }
+        Ok(Heads { count: row.parse("count")?, parked })
+    }
+
+    /// If a key has got another blocking row since its head was read, the next read parks the released rows again.
+    fn release(&self, parked_heads: &str, exclusion: &str) -> Update {
+        let sql @ Sql { table, key, is_parked, columns: Columns { id, next_attempt_at, .. }, .. } = &self.sql;
         let parked =
             sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key AND {is_parked} {exclusion}"));
-        let releasable = format!(
-            "SELECT walpost_row_id FROM head,
+        let selection = format!(
+            "SELECT walpost_row_id FROM {parked_heads},
                  LATERAL (SELECT {id} AS walpost_row_id {parked} LIMIT {RELEASED_ROWS} FOR UPDATE SKIP LOCKED) AS parked
-             WHERE walpost_is_parked
-                 AND EXISTS (SELECT FROM {table} WHERE {id} = walpost_first {exclusion} FOR UPDATE SKIP LOCKED)
+             WHERE EXISTS (SELECT FROM {table} WHERE {id} = walpost_first AND ({is_parked}) IS TRUE {exclusion}
+                           FOR UPDATE SKIP LOCKED)
              LIMIT {RELEASED_ROWS}"
         );
         let change = format!("UPDATE {table} SET {next_attempt_at} = NULL");
         let statement = format!(
-            "{heads},
-             released AS ({change} WHERE ({is_parked}) IS TRUE AND {id} = ANY (ARRAY({releasable})) RETURNING 1)
-             SELECT (SELECT count(*) FROM released) AS released, count(*) FILTER (WHERE {is_dead}) AS dead,
-                 count(*) FILTER (WHERE {is_parked}) AS parked, count(*) AS blocking,
-                 (SELECT count(*) FROM head) AS blocked_keys, {} AS oldest_ready,
-                 extract(epoch FROM now() - min({time}) FILTER (WHERE {is_timed} AND isfinite({time})))
-                     AS oldest_retrying
-             FROM {table} WHERE ({may_block}) AND NOT EXISTS (TABLE released)",
-            sql.oldest_ready_age(self.time.as_ref())
+            "{NO_SORT};
+             WITH released AS ({change} WHERE ({is_parked}) IS TRUE AND {id} = ANY (ARRAY({selection})) RETURNING 1)
+             SELECT count(*) AS released FROM released"
         );
-        let statement = format!("{NO_SORT}; {}", session.planned(exclusion.is_empty(), [], |[]| statement));
-        Update { statement, selection: format!("{heads} {releasable}"), change }
+        Update { statement, selection, change }
     }
+
+    /// Adds the age of the ready rows. It counts the blocking rows only once no more are released, because each sweep of
+    /// a long queue would otherwise read all of it.
+    async fn with_counts(&self, session: &Session, sweep: Sweep) -> Result<Sweep, Error> {
+        let sql @ Sql { table, may_block, is_parked, is_timed, is_dead, .. } = &self.sql;
+        let time = self.time.as_ref().map_or("NULL::timestamptz".to_owned(), TimeColumn::instant);
+        let is_wanted = (sweep.released == 0).to_string();
+        let counts = session.planned(true, [is_wanted], |[is_wanted]| {
+            format!(
+                "SELECT count(*) FILTER (WHERE {is_dead}) AS dead, count(*) FILTER (WHERE {is_parked}) AS parked,
+                        count(*) AS blocking,
+                        extract(epoch FROM now() - min({time}) FILTER (WHERE {is_timed} AND isfinite({time}))) AS oldest
+                 FROM {table} WHERE ({may_block}) AND {is_wanted}"
+            )
+        });
+        let ready =
+            session.planned(true, [], |[]| format!("SELECT {} AS oldest", sql.oldest_ready_age(self.time.as_ref())));
+        let [counts, ready] = session.text_row_of_each(&format!("{NO_SORT}; {counts}; {ready}")).await?;
+        let dead: u64 = counts.parse("dead")?;
+        let parked: u64 = counts.parse("parked")?;
+        let blocking: u64 = counts.parse("blocking")?;
+        Ok(Sweep {
+            dead,
+            parked,
+            retrying: blocking - dead - parked,
+            oldest_ready: age(&ready),
+            oldest_retrying: age(&counts),
+            ..sweep
+        })
+    }
+}
+
+fn age(row: &TextRow) -> Option<Duration> {
+    Duration::try_from_secs_f64(row.parse("oldest").ok()?).ok()
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::poll::{Failed, Outcomes};
 
-use super::sql::{LOCK_NOT_AVAILABLE, LONG_WAIT, Sql, array};
+use super::sql::{LOCK_NOT_AVAILABLE, LONG_WAIT, Sql, array, opaque};
 use super::{Columns, PolledTable, Statuses};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
@@ -138,7 +138,8 @@ impl PolledTable {
         let is_unchanged = self.is_unchanged(rows, &format!("SELECT unnest({ids}), unnest({versions})"));
         let is_ours = self.is_ours(&tokens(outcomes));
         let query = format!(
-            "SELECT {id} AS id, {is_unchanged} AS is_unchanged FROM {table} WHERE {is_ours} AND {id} = ANY ({ids})"
+            "SELECT {id} AS id, {is_unchanged} AS is_unchanged FROM {table} WHERE {is_ours} AND {id} = ANY ({})",
+            opaque(&ids)
         );
         let mut remaining = Vec::new();
         for row in session.text_rows(&query).await? {

@@ -283,6 +283,7 @@ pub async fn unmatched_dead_letters(session: &Session, table: &Table, criteria: 
 
 /// Takes the session-level lock that excludes other prunes of the table with this OID, if it is free.
 pub async fn try_lock(session: &Session, table: u32) -> Result<bool, Error> {
+    session.require_own_backend("a prune")?;
     session.query_value(&format!("SELECT pg_try_advisory_lock({PRUNE_LOCK})"), &[&table]).await
 }
 

@@ -70,6 +70,7 @@ impl HeldRows {
         gaps: &[FillTable],
     ) -> Result<Result<Self, TableName>, Error> {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
+        session.require_own_backend("a fill")?;
         let shares = gaps.len().div_ceil(TABLES_WITH_FULL_WORK_MEM).max(1);
         let share_work_mem = format!(
             "SELECT set_config('work_mem', greatest(setting::int / {shares}, 64)::text, false)

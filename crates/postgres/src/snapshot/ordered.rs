@@ -179,11 +179,11 @@ impl Ordered {
     ) -> Result<Self, Error> {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
         let serial;
-        if session.local_settings().is_empty() {
+        if !session.is_stateless() {
             begin(&session, table, None).await?;
             serial = serial_column(&session, table).await?;
         } else {
-            // The stateless session of poll mode runs each query in a transaction of its own.
+            // A stateless session runs each query in a transaction of its own.
             serial = serial_column(&session, table).await?;
             begin(&session, table, None).await?;
         }

@@ -141,7 +141,7 @@ pub(super) async fn begin(session: &Session, table: &Table, snapshot: Option<&st
     let snapshot =
         snapshot.map(|name| format!("SET TRANSACTION SNAPSHOT {};", quote_literal(name))).unwrap_or_default();
     let lock = lock_statements(session, table);
-    session.execute_batch(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {snapshot} {lock}")).await
+    session.execute_bare(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {snapshot} {lock}")).await
 }
 
 pub(super) fn lock_statements(session: &Session, table: &Table) -> String {

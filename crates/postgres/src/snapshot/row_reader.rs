@@ -47,7 +47,7 @@ impl RowReader {
     pub async fn close(self) {
         if let Some(session) = self.idle {
             // A failure ends the transaction too.
-            let _ = session.execute_batch("ROLLBACK").await;
+            let _ = session.execute_bare("ROLLBACK").await;
         }
     }
 
@@ -56,7 +56,7 @@ impl RowReader {
             Some(session) => session,
             None => self.connect().await?,
         };
-        session.execute_batch(&lock_statements(&session, table)).await?;
+        session.execute_bare(&lock_statements(&session, table)).await?;
         let lines = Box::pin(session.copy_out(&format!("COPY ({select}) TO STDOUT")).await?);
         Ok(StoredRows { reader: self, session: Some(session), lines, relation: table.id })
     }
@@ -65,14 +65,14 @@ impl RowReader {
         let session = Session::connect_to(&self.connection, &self.endpoint, BULK_TIMEOUT).await?;
         let mark = long_reads::mark_transaction();
         session
-            .execute_batch(&format!(
+            .execute_bare(&format!(
                 "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; {mark}; {}; SAVEPOINT idle",
                 session.local_settings()
             ))
             .await?;
         long_reads::await_watcher(&session).await?;
         // This undoes the planner's settings of that query.
-        session.execute_batch("ROLLBACK TO idle").await?;
+        session.execute_bare("ROLLBACK TO idle").await?;
         Ok(session)
     }
 }
@@ -91,7 +91,7 @@ impl StoredRows<'_> {
     pub async fn next(&mut self) -> Result<Option<StoredRow>, Error> {
         let Some(session) = &self.session else { return Ok(None) };
         let Some(line) = poll_fn(|context| self.lines.as_mut().poll_next(context)).await else {
-            session.execute_batch("ROLLBACK TO idle").await?;
+            session.execute_bare("ROLLBACK TO idle").await?;
             self.reader.idle = self.session.take();
             return Ok(None);
         };

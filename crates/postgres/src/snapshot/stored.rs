@@ -2,6 +2,7 @@
 //!
 //! Reads the rows of a table or an archive, each with its delivery state and its place in the order of the events.
 
+use futures_util::future::try_join_all;
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
 use walpost_core::rows::Reason;
 use walpost_core::time::Timestamp;
@@ -154,8 +155,9 @@ impl RowQuery {
         Writers::of(session, &self.table, &self.table.source_where(self.conditions.clone())).await
     }
 
-    /// Selects only the rows in which a column, or a path into one, has this text. Returns whether an index finds them.
-    pub async fn restrict_to_value(&mut self, session: &Session, path: &str, value: &str) -> Result<bool, Error> {
+    /// Selects only the rows in which a column, or a path into one, has one of these texts. Returns whether an index finds
+    /// them.
+    pub async fn restrict_to_values(&mut self, session: &Session, path: &str, values: &[&str]) -> Result<bool, Error> {
         const COLUMN: &str = "
             SELECT format_type(atttypid, NULL) AS type_name, EXISTS (
                 SELECT FROM pg_index WHERE indrelid = attrelid AND indkey[0] = attnum AND indisvalid AND indpred IS NULL
@@ -165,14 +167,20 @@ impl RowQuery {
             true => session.query_prepared(COLUMN, &[&self.table.id, &path]).await?,
             false => Vec::new(),
         };
-        let mut comparison = Comparison::AsText;
+        let mut comparisons = vec![Comparison::AsText; values.len()];
         let mut is_indexed = false;
         if let Some(column) = columns.first() {
-            comparison = Comparison::choose(session, field(column, "type_name")?, value).await?;
+            let type_name = field(column, "type_name")?;
+            comparisons =
+                try_join_all(values.iter().map(|value| Comparison::choose(session, type_name, value))).await?;
             is_indexed = field(column, "is_indexed")?;
         }
-        self.conditions.push(comparison.condition(path, value));
-        Ok(!comparison.needs_scan(is_indexed))
+        let mut conditions = Vec::new();
+        for (comparison, value) in comparisons.iter().zip(values) {
+            conditions.push(comparison.condition(path, value));
+        }
+        self.conditions.push(conditions.join(" OR "));
+        Ok(!comparisons.iter().any(|comparison| comparison.needs_scan(is_indexed)))
     }
 
     /// Returns queries that together select the same rows. There are several if the proof of the rows' states would take
@@ -216,10 +224,19 @@ impl RowQuery {
         let columns: Vec<String> = self.order.iter().filter_map(Order::column).map(column).collect();
         // NULLS LAST would keep an index from supplying the order.
         self.conditions.extend(columns.first().map(|first| format!("{first} IS NOT NULL")));
+        // With all keys in the scan of the partitions, planning would need memory for each pair of partitions.
+        let select = match (columns.first(), limit) {
+            _ if !self.table.is_partitioned => self.select(),
+            (None, _) => self.select_once(),
+            (Some(first), None) => self.select_from_subquery(&format!("ORDER BY {first} DESC OFFSET 0")),
+            (Some(first), Some(limit)) => {
+                self.select_from_subquery(&format!("ORDER BY {first} DESC FETCH FIRST {limit} ROWS WITH TIES"))
+            }
+        };
         let columns = if columns.is_empty() { vec![xid::of_row()] } else { columns };
         let keys = [columns, place_in_table().to_vec()].concat().join(" DESC, ");
         let limit = limit.map_or("ALL".to_owned(), |limit| limit.to_string());
-        reader.start(&self.table, &format!("{} ORDER BY {keys} DESC LIMIT {limit}", self.select())).await
+        reader.start(&self.table, &format!("{select} ORDER BY {keys} DESC LIMIT {limit}")).await
     }
 
     /// Reads a few rows in one round trip, in their order.
@@ -271,8 +288,16 @@ impl RowQuery {
         if !self.table.is_partitioned {
             return self.select();
         }
+        self.select_from_subquery("OFFSET 0")
+    }
+
+    /// `clauses` end the subquery, and must keep the planner from merging it into the outer query.
+    fn select_from_subquery(&self, clauses: &str) -> String {
         let source = self.table.source_where(self.conditions.clone());
-        format!("SELECT {} FROM (SELECT o.*, o.tableoid, o.xmin, o.cmin, o.ctid {source} OFFSET 0) AS o", self.fields())
+        format!(
+            "SELECT {} FROM (SELECT o.*, o.tableoid, o.xmin, o.cmin, o.ctid {source} {clauses}) AS o",
+            self.fields()
+        )
     }
 
     fn fields(&self) -> String {

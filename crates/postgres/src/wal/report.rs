@@ -93,8 +93,12 @@ impl Reporter {
         Self { session, number: 0, held: VecDeque::new() }
     }
 
-    /// Returns `None` if the session has another server or role than the walsender, or has used all numbers.
+    /// Returns `None` if the session has another server or role than the walsender, or has used all numbers. A shared
+    /// session shows nothing.
     pub async fn write(mut self, report: Report, walsender: Walsender) -> Result<Option<Self>, Error> {
+        if self.session.is_shared() {
+            return Ok(Some(self));
+        }
         let Walsender { pid, server_start } = walsender;
         let class = FIRST_CLASS + CLASSES_PER_TURN * (self.number % TURNS);
         let words = report.words(pid, self.number);

@@ -46,8 +46,9 @@ impl TemporarySlot {
         original: Option<&SlotName>,
     ) -> Result<Self, Error> {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
-        // Without this, the server would finish a long read, and keep the slot, after the client has gone.
-        session.execute_batch("SET client_connection_check_interval = 1000; SET tcp_user_timeout = 0").await?;
+        session.require_own_backend("a temporary slot")?;
+        // The caller may pause between the messages of a read.
+        session.set(&[("tcp_user_timeout", "0")]).await?;
         let create = match original {
             Some(slot) => format!("SELECT pg_copy_logical_replication_slot('{slot}', {NAME}, true)::text"),
             None => format!("SELECT pg_create_logical_replication_slot({NAME}, 'pgoutput', true)::text"),

@@ -40,7 +40,7 @@ pub(super) struct Entry {
     pub(super) outbox: TableName,
     pub(super) event_id: String,
     pub(super) reason: Reason,
-    name: Name,
+    pub(super) name: Name,
     key: Option<String>,
     route: Option<String>,
     topic: Option<String>,

@@ -1,12 +1,9 @@
 //! Finds out which of several outboxes can have the events, so that the command opens only those.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::table_costs::slow_to_scan;
 use walpost_postgres::client::long_reads::mark;
 use walpost_postgres::client::sql;
 use walpost_postgres::column_search::ColumnSearch;
@@ -14,8 +11,9 @@ use walpost_postgres::json_fields::column_path;
 
 use super::{Explain, as_stored};
 use crate::config::Settings;
+use crate::operations::reading::selection::note_scans;
 use crate::operations::rows::tables;
-use crate::{output, progress};
+use crate::progress;
 
 /// What the search has found.
 #[derive(Debug, Default)]
@@ -76,20 +74,4 @@ impl Search {
         self.candidates.extend(search.candidates(sql).await?);
         Ok(())
     }
-}
-
-/// Prints a note about the large ones among some tables, in which no index finds the value at a path.
-pub(super) async fn note_scans(sql: &sql::Session, unindexed: &[(&TableName, &str)]) -> Result<(), PostgresError> {
-    let names: Vec<&TableName> = unindexed.iter().map(|(name, _)| *name).collect();
-    let large = slow_to_scan(sql, &names).await?;
-    let mut names_by_path: BTreeMap<&str, Vec<&TableName>> = BTreeMap::new();
-    for (name, path) in unindexed.iter().filter(|(name, _)| large.contains(name)) {
-        names_by_path.entry(path).or_default().push(name);
-    }
-    for (path, names) in names_by_path {
-        let what = format!("this command must scan all rows of {}", tables::summary(&names).unwrap_or_default());
-        let cause = format!("no index starts with the column {path:?}");
-        output::error_problem(&output::Problem::new("note", Diagnostic::new(codes::EXPLAIN_SCANS, what).cause(cause)));
-    }
-    Ok(())
 }

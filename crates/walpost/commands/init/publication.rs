@@ -39,7 +39,8 @@ pub(crate) async fn alter_publication(
     is_dry_run: bool,
 ) -> Outcome {
     require_wal(&settings, "--alter-publication")?;
-    let mut sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    sql.require_own_backend("a change of the publication")?;
     sql.limit_lock_waits(LOCK_TIMEOUT).await?;
     refuse_foreign_code(&sql, &settings).await?;
     let publications = affected(&sql, &settings, change).await?;

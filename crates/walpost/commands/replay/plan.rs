@@ -52,6 +52,8 @@ pub(super) struct Plan {
     pub(super) states: TableStates,
     pruned_before: Option<Timestamp>,
     is_by_insert_time: bool,
+    /// The column of the selected IDs or keys, if no index finds them.
+    unindexed_path: Option<String>,
 }
 
 struct Planner<'a> {
@@ -100,6 +102,11 @@ pub(super) async fn outboxes(
             None => {}
         }
     }
+    drop(bar);
+    if request.archive.is_none() && !request.has_period() {
+        let unindexed = plans.iter().filter_map(|plan| Some((&plan.outbox.table, plan.unindexed_path.as_deref()?)));
+        selection::note_scans(sql, &Vec::from_iter(unindexed)).await?;
+    }
     Ok(plans)
 }
 
@@ -130,10 +137,7 @@ impl Planner<'_> {
             (Some(rows), None) => rows.restrict(&mut query),
             (None, _) => {}
         }
-        // Unlike the router's filter, this can use an index.
-        if let [id] = &request.selection.ids[..] {
-            query.restrict_to_value(sql, &tables::id_path(outbox), id).await?;
-        }
+        let unindexed_path = request.selection.restrict(sql, outbox, &readable, &mut query).await?;
         query.order = self.order(&readable, &query).await?;
         let is_by_insert_time =
             matches!(query.order.first(), Some(Order::Time(name)) if tables::is_insert_time(&readable.shape, name));
@@ -141,7 +145,7 @@ impl Planner<'_> {
         let states = self.states.of_table(&readable.table).await?;
         let retained = settings.retention().older_than.map(|age| wall_clock().before(age));
         let pruned_before = history::pruned_before(sql, &outbox.table).await?.max(retained);
-        Ok(Plan { outbox: outbox.clone(), query, states, pruned_before, is_by_insert_time })
+        Ok(Plan { outbox: outbox.clone(), query, states, pruned_before, is_by_insert_time, unindexed_path })
     }
 
     async fn warn_about_repeated_hour(&self, readable: &Readable, time: &str) -> Result<(), SetupError> {

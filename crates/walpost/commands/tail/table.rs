@@ -7,7 +7,6 @@ use walpost_core::record::Record;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::{Outbox, Outboxes};
 use walpost_core::wal::preview::Preview;
-use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::client::sql;
 
 use walpost_postgres::snapshot::row_reader::RowReader;
@@ -17,6 +16,7 @@ use super::Tail;
 use crate::config::Settings;
 use crate::operations::error::SetupError;
 use crate::operations::reading::{preview, selection};
+use crate::operations::rows::tables::Readable;
 use crate::operations::rows::{discarded, order, tables};
 use crate::output;
 
@@ -41,10 +41,17 @@ impl Tables<'_> {
         let publications = selection::prepare(self.sql, self.settings).await?;
         let mut newest = Vec::new();
         let mut unordered = Vec::new();
+        let mut has_noted_scan = false;
         let mut reader = RowReader::new(self.settings.connection(), self.sql.endpoint());
         for outbox in self.outboxes.iter().filter(|outbox| outbox.input() == Input::Table) {
-            let (mut query, mut preview) = self.open(outbox, &publications).await?;
+            let readable = tables::open(self.sql, self.settings, outbox, &publications, None).await?;
+            let (mut query, mut preview) = self.query_of(outbox, &readable).await?;
             restrict(&mut query);
+            if let Some(path) = selection.restrict(self.sql, outbox, &readable, &mut query).await?
+                && !has_noted_scan
+            {
+                has_noted_scan = selection::note_scans(self.sql, &[(&outbox.table, &path)]).await?;
+            }
             if !matches!(query.order[..], [Order::Integer(_)]) {
                 unordered.push(&outbox.table);
             }
@@ -74,15 +81,14 @@ impl Tables<'_> {
         Ok(newest.into_iter().rev().map(|(_, record)| record).collect())
     }
 
-    /// Returns a query for an outbox's rows, and a preview that can route them.
-    pub(super) async fn open(
-        &self,
-        outbox: &Outbox,
-        publications: &[Publication],
-    ) -> Result<(RowQuery, Preview), SetupError> {
+    /// Returns a query for a polled table's rows, and a preview that can route them.
+    pub(super) async fn open_polled(&self, outbox: &Outbox) -> Result<(RowQuery, Preview), SetupError> {
+        self.query_of(outbox, &tables::open(self.sql, self.settings, outbox, &[], None).await?).await
+    }
+
+    async fn query_of(&self, outbox: &Outbox, readable: &Readable) -> Result<(RowQuery, Preview), SetupError> {
         let Self { sql, settings, .. } = *self;
-        let readable = tables::open(sql, settings, outbox, publications, None).await?;
-        let mut query = selection::query(outbox, &readable);
+        let mut query = selection::query(outbox, readable);
         discarded::exclude(sql, settings, outbox, &mut query.table, &readable.shape).await?;
         query.order = order::by_columns(sql, settings, &query).await?;
         let mut preview = Preview::new(self.outboxes.clone());

@@ -1,13 +1,18 @@
 //! Selects the events that `walpost tail` and `walpost replay` read.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use walpost_core::codes;
 use walpost_core::problem::Diagnostic;
 use walpost_core::record::Record;
 use walpost_core::router::filter::Filter;
 use walpost_core::router::outbox::{Outbox, Outboxes};
+use walpost_core::table::TableName;
+use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::admin::inspect::table::table_shape;
+use walpost_postgres::admin::table_costs::slow_to_scan;
 use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::stored::RowQuery;
 
@@ -17,6 +22,7 @@ use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 use crate::operations::rows::tables::{self, Readable};
 use crate::operations::setting_up::support;
+use crate::output;
 
 /// An event must have one of the values of each list that is not empty.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -49,9 +55,31 @@ impl Selection {
             if narrowed.is_empty() {
                 return Err(CommandError::because(Exit::Usage, obstacle).into());
             }
-            crate::output::warning(&obstacle);
+            output::warning(&obstacle);
         }
         Ok(narrowed.into())
+    }
+
+    /// Narrows a query to the selected IDs and keys in a way that an index can answer, which the router's filters cannot.
+    /// Returns the path of a column if the server must scan the table nevertheless.
+    pub(crate) async fn restrict(
+        &self,
+        sql: &sql::Session,
+        outbox: &Outbox,
+        readable: &Readable,
+        query: &mut RowQuery,
+    ) -> Result<Option<String>, PostgresError> {
+        let paths = [Some(tables::id_path(outbox)), tables::key_path(outbox, &readable.shape)];
+        let mut unindexed = None;
+        for (path, values) in paths.into_iter().zip([&self.ids, &self.keys]) {
+            let Some(path) = path.filter(|_| !values.is_empty()) else { continue };
+            let values = Vec::from_iter(values.iter().map(String::as_str));
+            if query.restrict_to_values(sql, &path, &values).await? {
+                return Ok(None);
+            }
+            unindexed = Some(path);
+        }
+        Ok(unindexed)
     }
 
     fn with_filters(&self, outbox: &Outbox) -> Outbox {
@@ -101,6 +129,23 @@ pub(crate) fn query(outbox: &Outbox, readable: &Readable) -> RowQuery {
     let mut table = readable.table.clone();
     table.columns.retain(|column| used.contains(&column.name.as_str()));
     RowQuery::new(table, tables::id_path(outbox), readable.zone.clone())
+}
+
+/// Prints a note about the large ones among some tables, in which no index finds the value at a path. Returns whether
+/// there were any.
+pub(crate) async fn note_scans(sql: &sql::Session, unindexed: &[(&TableName, &str)]) -> Result<bool, PostgresError> {
+    let names: Vec<&TableName> = unindexed.iter().map(|(name, _)| *name).collect();
+    let large = slow_to_scan(sql, &names).await?;
+    let mut names_by_path: BTreeMap<&str, Vec<&TableName>> = BTreeMap::new();
+    for (name, path) in unindexed.iter().filter(|(name, _)| large.contains(name)) {
+        names_by_path.entry(path).or_default().push(name);
+    }
+    for (path, names) in names_by_path {
+        let what = format!("this command must scan all rows of {}", tables::summary(&names).unwrap_or_default());
+        let cause = format!("no index starts with the column {path:?}");
+        output::error_problem(&output::Problem::new("note", Diagnostic::new(codes::EXPLAIN_SCANS, what).cause(cause)));
+    }
+    Ok(!large.is_empty())
 }
 
 /// Returns the end of a message that no row was found.

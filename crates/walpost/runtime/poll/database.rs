@@ -74,7 +74,7 @@ impl Database {
     pub(super) fn send(&self, request: Request) {
         let [leases, reads, writes] = &self.workers;
         let (requests, _) = match request {
-            Request::Lease(_) => leases,
+            Request::Lease(_) | Request::IdleLease(_) => leases,
             Request::Read(_) => reads,
             _ => writes,
         };
@@ -124,7 +124,12 @@ impl Worker {
         while let Some(request) = requests.recv().await {
             let response = match request {
                 Request::Lease(released) => {
-                    Response::Leased(self.attempt(async |sql| membership.lease(sql, table, &released).await).await)
+                    let work = async |sql: &Session| membership.lease(sql, table, &released, Duration::ZERO).await;
+                    Response::Leased(self.attempt(work).await)
+                }
+                Request::IdleLease(renewal_age) => {
+                    let work = async |sql: &Session| membership.lease(sql, table, &[], renewal_age).await;
+                    Response::Leased(self.attempt(work).await)
                 }
                 Request::Read(read) => {
                     let mut reader = self.reader.take().unwrap_or_else(|| Reader::new(table.clone()));

@@ -96,10 +96,16 @@ impl Membership {
 
     /// Performs a lease request. It fails while instances with other settings run, which can have started while this
     /// one was expired.
-    pub(super) async fn lease(&self, sql: &Session, table: &PolledTable, released: &[u8]) -> Result<Grant, SetupError> {
+    pub(super) async fn lease(
+        &self,
+        sql: &Session,
+        table: &PolledTable,
+        released: &[u8],
+        renewal_age: Duration,
+    ) -> Result<Grant, SetupError> {
         self.conflict.replace(self.join(sql, table).await?);
         self.require()?;
-        Ok(self.instance.lease(sql, table, released).await?)
+        Ok(self.instance.renew(sql, table, released, renewal_age).await?)
     }
 
     /// Fails if the last lease request found a conflict. Unordered reads need no lease, so they must ask.

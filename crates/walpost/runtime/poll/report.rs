@@ -132,7 +132,7 @@ impl Reporter {
 
     pub(super) fn requested(&mut self, request: &Request, now: Moment) {
         let statement = match request {
-            Request::Lease(_) => Statement::Lease,
+            Request::Lease(_) | Request::IdleLease(_) => Statement::Lease,
             Request::Read(_) => Statement::Read,
             Request::Write(_) => Statement::Write,
             _ => Statement::Sweep,

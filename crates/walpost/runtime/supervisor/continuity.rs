@@ -1,6 +1,7 @@
 //! Runs the relay's [continuity checks](crate::operations::recovering::continuity), and logs and counts what they find.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use tokio::sync::Mutex;
 use walpost_core::codes;
@@ -24,7 +25,7 @@ use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 
 /// The session also shows that the server is alive, so once the relay streams, it must not wait for a migration.
-const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '500ms'";
+const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the last check of this process has seen.
 #[derive(Debug, Default)]
@@ -98,7 +99,7 @@ impl Checker<'_> {
         *last = LastCheck { read_at: planned.catalog.read_at, entries: planned.entries().cloned() };
         let is_start = matches!(event, Occasion::Start { .. });
         if is_start {
-            self.sql.execute_batch(LIMIT_LOCK_WAITS).await?;
+            self.sql.limit_lock_waits(LOCK_TIMEOUT).await?;
         }
         match Box::pin(continuity.list(&planned)).await {
             // A range proves nothing until it is listed, and the next check tries again.

@@ -23,7 +23,7 @@ use super::watches::{StopReason, Subjects};
 use super::{Supervisor, attachments, busy, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
-use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, Workers, drive_within};
+use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, SinkLimits, Workers, drive_within};
 use crate::runtime::signals::within_deadline;
 use crate::telemetry::events;
 
@@ -238,8 +238,9 @@ impl Supervisor {
         };
         let signals = Signals { stop, server_gone, recorder: &mut self.recorder };
         let room = || switch.room(self.session_settings.max_bytes);
+        let limits = SinkLimits { room, stop: Some(self.stop.clone()) };
         let driven =
-            drive_within(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock, room).await;
+            drive_within(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock, limits).await;
         Stopped { driven, reason, conflict }
     }
 

@@ -183,7 +183,10 @@ impl Instance {
 
     fn execute(&mut self, request: &Request, world: &mut World) -> Response {
         match request {
-            Request::Lease(released) => Response::Leased(Some(world.table.lease(self.id, released, world.now))),
+            Request::Lease(released) => {
+                Response::Leased(Some(world.table.lease(self.id, released, Duration::ZERO, world.now)))
+            }
+            Request::IdleLease(age) => Response::Leased(Some(world.table.lease(self.id, &[], *age, world.now))),
             Request::Read(read) => {
                 let held: Vec<i64> = self.held.iter().flat_map(|outcomes| outcomes.sent.clone()).collect();
                 Response::Read(Some(world.table.read(read, &held, world.now)))
@@ -247,7 +250,7 @@ fn write(outcomes: &Outcomes, world: &mut World) -> bool {
 
 fn failure(request: &Request) -> Response {
     match request {
-        Request::Lease(_) => Response::Leased(None),
+        Request::Lease(_) | Request::IdleLease(_) => Response::Leased(None),
         Request::Read(_) => Response::Read(None),
         Request::Write(_) => Response::Written(None),
         Request::Sweep => Response::Swept(None),

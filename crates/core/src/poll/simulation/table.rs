@@ -1,6 +1,7 @@
 //! A model of the outbox and lease tables, which executes each request atomically.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -138,18 +139,27 @@ impl Table {
         true
     }
 
-    pub(super) fn lease(&mut self, instance: u64, released: &[u8], now: Moment) -> Grant {
+    /// Renews only the leases that are at least `renewal_age` old.
+    pub(super) fn lease(&mut self, instance: u64, released: &[u8], renewal_age: Duration, now: Moment) -> Grant {
         let until = now.after(self.settings.lease);
         self.instances.insert(instance, until);
         self.instances.retain(|_, until| *until > now);
         let (count, rank) = (self.instances.len(), self.instances.range(..instance).count());
         let share = self.leases.len() / count + usize::from(rank < self.leases.len() % count);
-        let mut grant = Grant { leases: Vec::new(), share: if self.settings.is_ordered { share } else { 0 } };
+        let mut grant = Grant { share: if self.settings.is_ordered { share } else { 0 }, ..Grant::default() };
         for (bucket, lease) in (0..).zip(&mut self.leases) {
-            if lease.owner.is_some_and(|(owner, _)| owner == instance) {
-                lease.owner = (!released.contains(&bucket)).then_some((instance, until));
-                grant.leases.extend(lease.owner.map(|_| (bucket, lease.token)));
+            let Some((_, expires_at)) = lease.owner.filter(|(owner, _)| *owner == instance) else { continue };
+            if released.contains(&bucket) {
+                lease.owner = None;
+                continue;
             }
+            let age = until.since(expires_at);
+            if age < renewal_age {
+                grant.age = grant.age.max(age);
+            } else {
+                lease.owner = Some((instance, until));
+            }
+            grant.leases.push((bucket, lease.token));
         }
         for (bucket, lease) in (0..).zip(&mut self.leases) {
             if grant.leases.len() < grant.share && lease.owner.is_none_or(|(_, until)| until <= now) {

@@ -91,7 +91,6 @@ SELECT current_setting('server_version_num')::int AS version,
        current_setting('synchronous_standby_names') AS synchronous_standbys,
        -- Neon turns fsync off, because its safekeepers store the WAL.
        current_setting('fsync')::bool OR current_setting('neon.timeline_id', true) IS NOT NULL AS fsync,
-       current_setting('search_path') = 'pg_catalog' AS has_our_options,
        pg_backend_pid() AS pid";
 
 const CONSTANTS: &str =
@@ -170,7 +169,7 @@ pub(crate) async fn read_server(session: &Session) -> Result<(Server, i32), Erro
         synchronous_commit: field(&row, "synchronous_commit")?,
         synchronous_standbys: field(&row, "synchronous_standbys")?,
         fsync: field(&row, "fsync")?,
-        is_direct: field(&row, "has_our_options")?,
+        is_direct: !session.is_shared(),
     };
     Ok((server, field(&row, "pid")?))
 }

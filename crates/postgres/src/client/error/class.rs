@@ -28,6 +28,7 @@ const ENABLE_BINDING: &str = "channel binding needs TLS with a certificate signe
 const SET_PASSWORD: &str =
     "set the password in source.password_file, source.url, PGPASSWORD, or the password file that PGPASSFILE names";
 const POOLER: &str = "the connection goes through a pooler: point source.url directly at PostgreSQL, or use poll mode";
+const CONNECT_DIRECTLY: &str = "name PostgreSQL's own port in source.url, or in the variable WALPOST_SOURCE__URL";
 
 const CHECK_LOGIN: &str = "check the user in source.url, and the pg_hba.conf line for this user, host and database";
 const CHECK_PASSWORD: &str = "check the user in source.url and its password; source.password_file and \
@@ -99,6 +100,7 @@ impl Error {
             Self::LoginToken { .. } => Class::NeedsOperator(GIVE_CREDENTIALS),
             Self::PasswordCommand { .. } => Class::NeedsOperator(CHECK_COMMAND),
             Self::MethodNotAllowed { .. } => Class::NeedsOperator(CHECK_METHOD),
+            Self::SharedBackend { .. } => Class::NeedsOperator(CONNECT_DIRECTLY),
             Self::Protocol { .. } | Self::Unexpected { .. } => Class::Unforeseen,
         }
     }
@@ -170,7 +172,7 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         "22023" => Class::NeedsOperator(
             "the server rejected a parameter: correct the options in source.url and the publication",
         ),
-        "08P01" if error.message.contains("startup parameter") => Class::NeedsOperator(POOLER),
+        _ if error.is_refusal_of_options() => Class::NeedsOperator(POOLER),
         // Only a pooler gives a session another's prepared statements, or sends a replication command as SQL.
         "42P05" | "26000" => Class::NeedsOperator(POOLER),
         "42601" if error.message.contains("IDENTIFY_SYSTEM") => Class::NeedsOperator(POOLER),

@@ -2,7 +2,8 @@
 //!
 //! Each transaction may run on another server connection there. A [stateless](crate::ConnectionSettings::stateless)
 //! session therefore sends no start-up options and relies on no named statement, and each transaction repeats
-//! the settings that other sessions set once.
+//! the settings that other sessions set once. A session of WAL mode becomes stateless too if its
+//! [backend](super::backend) may be shared.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -10,17 +11,25 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_core::Stream as _;
+use futures_util::FutureExt as _;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Row, SimpleQueryMessage, SimpleQueryRow};
 
 use super::gate::MORE_FOLLOWS;
 use super::plans::Plans;
-use super::{Parameter, Session, client_check, transport};
+use super::{Parameter, RESPONSE_GRACE, Results, Session, client_check, within};
 use crate::client::connection::TEXT_FORMS;
 use crate::client::error::{Error, Phase};
 
 /// The stores rely on this level, whatever the database's default is.
-const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
+pub(super) const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
+const READ_COMMITTED_AND_WRITABLE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE";
+
+/// The defaults that a session of WAL mode overrides, and that [`usual_settings`] does not cover.
+const OTHER_DEFAULTS: &str = "
+SELECT pg_catalog.current_setting('default_transaction_read_only') = 'on' AND NOT pg_catalog.pg_is_in_recovery()
+           AS is_read_only,
+       pg_catalog.current_setting('transaction_timeout', true) IS NOT NULL AS has_transaction_timeout";
 
 /// The planner's settings for [`Session::visit`].
 const PLANNER: &str = "enable_seqscan=off enable_bitmapscan=off plan_cache_mode=force_generic_plan";
@@ -123,7 +132,7 @@ impl Session {
         };
         let Some(backend) = backend else { return Ok((Peer::OtherPooler, false)) };
         let checks_client = backend.len() > 2 && backend.text(2).is_some();
-        if backend.string("pid")?.parse().ok() == transport::announced_pid(&self.client).await {
+        if backend.string("pid")?.parse().ok() == self.announced_pid().await {
             return Ok((Peer::Server, checks_client));
         }
         // PgBouncer can append the client's address.
@@ -131,6 +140,20 @@ impl Session {
             return Ok((Peer::PgBouncerLike, checks_client));
         }
         Ok((Peer::OtherPooler, checks_client))
+    }
+
+    /// Makes a session of WAL mode stateless, because its start-up options have not arrived.
+    pub(super) async fn share_backend(&mut self) -> Result<(), Error> {
+        self.is_shared = true;
+        self.local_settings.get_or_insert_with(|| local_settings(self.statement_timeout));
+        let defaults = self.text_row(OTHER_DEFAULTS).await?;
+        if defaults.flag("is_read_only")? {
+            self.transaction_mode = READ_COMMITTED_AND_WRITABLE;
+        }
+        if defaults.flag("has_transaction_timeout")? {
+            self.set(&[("transaction_timeout", "0")]).await?;
+        }
+        Ok(())
     }
 
     /// Reads the server's process ID and the application name, and tries the check of the client in a third column.
@@ -150,42 +173,76 @@ impl Session {
         Ok(None)
     }
 
-    /// Like [`execute_batch`](Self::execute_batch), but the next request is sent at once even to a pooler.
+    /// Like [`execute_bare`](Self::execute_bare), but the next request is sent at once even to a pooler.
     async fn execute_with_next(&self, statements: &str) -> Result<(), Error> {
         if self.peer == Peer::Server {
-            return self.execute_batch(statements).await;
+            return self.execute_bare(statements).await;
         }
-        self.execute_batch(&format!("{statements}\n{MORE_FOLLOWS}")).await
+        self.execute_bare(&format!("{statements}\n{MORE_FOLLOWS}")).await
     }
 
     pub(crate) fn is_stateless(&self) -> bool {
         self.local_settings.is_some()
     }
 
-    /// Returns a statement to run at the start of a transaction. It is empty unless the session is stateless.
-    pub(crate) fn local_settings(&self) -> &str {
-        self.local_settings.as_deref().unwrap_or_default()
-    }
-
     /// Begins a transaction with the session's settings.
     pub(crate) async fn begin(&self) -> Result<(), Error> {
-        self.execute_with_next(&format!("BEGIN; {READ_COMMITTED}; {}", self.local_settings())).await
+        if !self.is_stateless() {
+            return self.execute_bare("BEGIN").await;
+        }
+        self.execute_with_next(&self.begin_statements()).await
+    }
+
+    /// Commits the transaction. After an error, this rolls it back.
+    pub(crate) async fn commit(&self) -> Result<(), Error> {
+        self.execute_bare("COMMIT").await
+    }
+
+    fn begin_statements(&self) -> String {
+        format!("BEGIN; {}; {}", self.transaction_mode, self.local_settings())
     }
 
     /// Runs a query in its own transaction, as an unnamed statement.
     pub(super) async fn query_unnamed(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Error> {
+        // All three are sent at once, so no other statement comes between them.
+        let (begun, rows, committed) =
+            tokio::join!(biased; self.begin(), self.query_bare(statement, parameters), self.commit());
+        begun?;
+        let rows = rows?;
+        committed?;
+        Ok(rows)
+    }
+
+    /// Like [`query_unnamed`](Self::query_unnamed), with `limit` as the statement timeout.
+    pub(super) async fn query_unnamed_within(
+        &self,
+        limit: Duration,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+    ) -> Result<Vec<Row>, Error> {
+        let begin = format!("{}; SET LOCAL statement_timeout = {}", self.begin_statements(), limit.as_millis());
         let parameters = typed(parameters);
-        // All three are sent at once, so no other statement comes between them. After an error, COMMIT rolls back.
+        let deadline = limit.saturating_add(RESPONSE_GRACE);
         let (begun, rows, committed) = tokio::join!(
             biased;
-            self.begin(),
-            self.with_timeout(self.client.query_typed(statement, &parameters)),
-            self.execute_batch("COMMIT"),
+            self.execute_with_next(&begin),
+            within(deadline, self.client.query_typed(statement, &parameters)),
+            within(deadline, self.client.batch_execute("COMMIT")),
         );
         begun?;
         let rows = rows?;
         committed?;
         Ok(rows)
+    }
+
+    /// Starts a query that changes nothing in its own transaction, and returns its rows as they arrive.
+    pub(super) async fn stream_alone(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Results, Error> {
+        let rows = self.with_timeout(self.client.query_typed_raw(statement, typed(parameters)));
+        // The first poll sends the request. Its response follows the rows, so it cannot be awaited here.
+        let end = async { self.client.batch_execute("COMMIT").now_or_never() };
+        let (begun, rows, _) = tokio::join!(biased; self.begin(), rows, end);
+        begun?;
+        Ok(Results::Streamed(Box::pin(rows?)))
     }
 
     /// Runs statements as one transaction in one round trip, and passes each result row to `visit` as it arrives.
@@ -194,11 +251,11 @@ impl Session {
     /// statistics often favour a plan that reads the whole table. The trigger `walpost_deleted` recognizes walpost's
     /// own deletes by these two settings. In an open transaction, they last until its end.
     pub(crate) async fn visit(&self, statements: &str, mut visit: impl FnMut(TextRow)) -> Result<(), Error> {
-        let settings = self.local_settings.as_deref().unwrap_or("SELECT NULL");
+        let settings = if self.is_stateless() { self.local_settings() } else { "SELECT NULL".to_owned() };
         let has_settings = matches!(*self.plans(), Plans::Direct(_));
         let text = match has_settings {
             true => statements.to_owned(),
-            false => format!("{READ_COMMITTED}; {settings}, {}; {statements}", set_all(PLANNER, true)),
+            false => format!("{}; {settings}, {}; {statements}", self.transaction_mode, set_all(PLANNER, true)),
         };
         self.with_timeout(async {
             let mut messages = pin!(self.client.simple_query_raw(&text).await?);
@@ -225,7 +282,7 @@ impl Session {
     /// statement, and the timeouts apply.
     pub(crate) async fn execute_without_timeouts(&self, statement: &str) -> Result<(), Error> {
         if self.peer == Peer::OtherPooler {
-            return self.execute_batch(statement).await;
+            return self.execute_bare(statement).await;
         }
         let inherited = "SELECT name FROM pg_settings \
                          WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout') AND reset_val <> '0'";
@@ -242,7 +299,7 @@ impl Session {
             self.execute_with_next(&set),
             self.execute_with_next("SET client_connection_check_interval = 500"),
             self.execute_with_next(statement),
-            self.execute_batch(&reset),
+            self.execute_bare(&reset),
         );
         set.and(result).and(reset)
     }
@@ -256,6 +313,13 @@ impl Session {
     /// Like [`visit`](Self::visit), for statements that return one row.
     pub(crate) async fn text_row(&self, statements: &str) -> Result<TextRow, Error> {
         only(self.text_rows(statements).await?)
+    }
+
+    /// Like [`visit`](Self::visit), for `N` queries that each return one row.
+    pub(crate) async fn text_row_of_each<const N: usize>(&self, statements: &str) -> Result<[TextRow; N], Error> {
+        let rows = self.text_rows(statements).await?;
+        let count = rows.len();
+        rows.try_into().map_err(|_| Error::Unexpected { what: "a row count", value: count.to_string() })
     }
 }
 

@@ -14,8 +14,9 @@ use tokio_postgres::{Client, Config, Connection};
 use super::gate::{Gate, Switch};
 use crate::client::connection::attempt::Attempt;
 use crate::client::connection::require_auth::RequireAuth;
-use crate::client::connection::{ConnectionSettings, Endpoint};
+use crate::client::connection::{ConnectionSettings, Endpoint, Host};
 use crate::client::error::{Error, Phase};
+use crate::client::protection::Protection;
 use crate::client::socket::{self, Connected, Socket};
 use crate::client::tls::CertificateHash;
 
@@ -28,8 +29,9 @@ pub(super) struct LoggedIn {
     pub(super) connection: Connection<Transport, Transport>,
     /// It records what the library engine needs to make the same kind of connection.
     pub(super) endpoint: Endpoint,
-    /// Only a stateless session has a gate. It is off.
-    pub(super) gate: Option<Switch>,
+    pub(super) protection: Protection,
+    /// It is off.
+    pub(super) gate: Switch,
 }
 
 pub(super) async fn log_in(
@@ -38,22 +40,29 @@ pub(super) async fn log_in(
     mut config: Config,
     attempt: Attempt,
 ) -> Result<LoggedIn, Error> {
-    let Connected { socket, certificate_hash, certificate_name, is_encrypted, .. } =
+    let Connected { socket, certificate_hash, certificate_name, is_encrypted, is_loopback } =
         socket::connect(settings, endpoint, &attempt, None).await?;
     if let Some(password) = attempt.password() {
         config.password(password);
     }
     // In this mode tokio-postgres sends no SSLRequest and passes the socket straight to `Negotiated`.
     config.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
-    let gate = settings.is_stateless.then(Gate::default);
-    let switch = gate.as_ref().map(Gate::switch);
+    let gate = Gate::default();
+    let switch = gate.switch();
     let transport =
         Transport { socket, certificate_hash, require_auth: settings.require_auth.clone(), head: Vec::new(), gate };
     let (client, connection) =
         config.connect_raw(transport, Negotiated).await.map_err(|error| Error::from_sql(error, Phase::Connecting))?;
     let skips_tls = !is_encrypted && settings.tls().mode == crate::client::connection::TlsMode::Prefer;
     let endpoint = Endpoint { certificate_name, skips_tls, ..endpoint.clone() };
-    Ok(LoggedIn { client, connection, endpoint, gate: switch })
+    let protection = if is_encrypted {
+        Protection::with_tls(settings)
+    } else if is_loopback || matches!(endpoint.host, Host::SocketFolder(_)) {
+        Protection::Local
+    } else {
+        Protection::Unencrypted
+    };
+    Ok(LoggedIn { client, connection, endpoint, protection, gate: switch })
 }
 
 /// Returns the process ID that the server sent at the login. tokio-postgres reveals it only in a cancel request, so one
@@ -65,7 +74,7 @@ pub(super) async fn announced_pid(client: &Client) -> Option<i32> {
         certificate_hash: None,
         require_auth: RequireAuth::default(),
         head: Vec::new(),
-        gate: None,
+        gate: Gate::default(),
     };
     client.cancel_token().cancel_query_raw(memory, Negotiated).await.ok()?;
     let _length_and_code = request.read_u64().await.ok()?;
@@ -79,7 +88,7 @@ pub(super) struct Transport {
     require_auth: RequireAuth,
     /// The first bytes from the server. tokio-postgres accepts only an authentication request or an error there.
     head: Vec<u8>,
-    gate: Option<Gate>,
+    gate: Gate,
 }
 
 /// A TLS connector for a socket whose TLS negotiation is already finished.
@@ -114,9 +123,7 @@ impl AsyncRead for Transport {
             into.set_filled(start);
             return Poll::Ready(Err(io::Error::other(error)));
         }
-        if let Some(gate) = &mut self.gate {
-            gate.received(&into.filled()[start..]);
-        }
+        self.gate.received(&into.filled()[start..]);
         Poll::Ready(Ok(()))
     }
 }
@@ -124,7 +131,6 @@ impl AsyncRead for Transport {
 impl AsyncWrite for Transport {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let Self { socket, gate, .. } = &mut *self;
-        let Some(gate) = gate else { return Pin::new(socket).poll_write(context, bytes) };
         let admitted = std::task::ready!(gate.poll_admit(context, bytes));
         let written = std::task::ready!(Pin::new(socket).poll_write(context, admitted))?;
         gate.wrote(written);

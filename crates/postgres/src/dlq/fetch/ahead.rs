@@ -62,6 +62,11 @@ async fn run_together(reader: &mut RowReader, statements: Vec<String>, max_bytes
         Some(session) => session,
         None => reader.open().await.ok()?,
     };
+    // The prepared statements would stay on a pooler's server connections.
+    if session.is_stateless() {
+        reader.session = Some(session);
+        return None;
+    }
     let client = &*session.client_mut();
     let prepared = try_join_all(statements.iter().map(|statement| client.prepare(statement))).await.ok()?;
     let mut results: FuturesOrdered<_> = prepared.iter().map(|statement| client.copy_out(statement)).collect();

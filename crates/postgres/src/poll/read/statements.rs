@@ -18,6 +18,17 @@ const FIRST_USER_OID: u32 = 16_384;
 
 const SERVER_SECONDS: &str = "date_part('epoch', clock_timestamp() - statement_timestamp()) AS server_seconds";
 
+/// How a read finds out which of its rows are blocked. Each scan of the table takes memory for each partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum BlockerSearch {
+    /// It looks each row's key up, if the table has any blocking row. That takes two scans.
+    IfAny,
+    /// It only says of every row whether the table has any blocking row. If so, the read must be repeated.
+    OnlyAny,
+    /// It looks each row's key up.
+    EachKey,
+}
+
 impl Reader {
     /// Returns the list of the columns that the router reads. `due_time` replaces the column for due times.
     fn cells(&self, due_time: Option<&str>) -> String {
@@ -46,16 +57,16 @@ impl Reader {
     }
 
     /// Returns the statement for a read.
-    pub(super) fn statement(&self, session: &Session, read: &Read) -> String {
+    pub(super) fn statement(&self, session: &Session, read: &Read, search: BlockerSearch) -> String {
         let mut exclusions = self.exclusions.clone();
         if !read.skipped_keys.is_empty() {
             let skipped = array(read.skipped_keys.iter().copied());
             exclusions += &format!(" AND ({} = ANY ({skipped})) IS NOT TRUE", self.table.sql.key);
         }
-        session.planned(exclusions.is_empty(), arguments(read), |arguments| self.select(arguments, &exclusions))
+        session.planned(exclusions.is_empty(), arguments(read), |arguments| self.select(arguments, &exclusions, search))
     }
 
-    fn select(&self, [wanted, count]: [String; 2], exclusions: &str) -> String {
+    fn select(&self, [wanted, count]: [String; 2], exclusions: &str, search: BlockerSearch) -> String {
         let sql @ Sql { table, key, may_block, version, columns, .. } = &self.table.sql;
         let Columns { id, attempt_count, next_attempt_at: next, .. } = columns;
         let ready = sql.ready_rows_where(exclusions);
@@ -65,11 +76,15 @@ impl Reader {
             "{id} AS walpost_row_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {version}, {cells}"
         );
         let blocker = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key"));
+        let has_any = format!("(SELECT true FROM {table} WHERE {may_block} ORDER BY {key}, {id} LIMIT 1)");
+        let follows_blocker = format!("(SELECT {id} {blocker} LIMIT 1) < walpost_row_id");
+        let is_blocked = match search {
+            BlockerSearch::IfAny => format!("CASE WHEN {has_any} THEN {follows_blocker} END"),
+            BlockerSearch::OnlyAny => has_any,
+            BlockerSearch::EachKey => follows_blocker,
+        };
         format!(
-            "SELECT walpost_bucket,
-                 CASE WHEN (SELECT true FROM {table} WHERE {may_block} ORDER BY {key}, {id} LIMIT 1)
-                 THEN (SELECT {id} {blocker} LIMIT 1) < walpost_row_id END,
-                 NULL, found.*
+            "SELECT walpost_bucket, {is_blocked}, NULL, found.*
              FROM unnest({wanted}::int8[]) AS walpost_bucket, LATERAL (
                  (SELECT {fields} {ready} LIMIT {count}) UNION ALL (SELECT {fields} {due} LIMIT {count} + 1)
                  ORDER BY walpost_row_id) AS found"

@@ -5,7 +5,7 @@ use walpost_core::poll::Outcomes;
 use super::{arrays, buckets, sent_rows, tokens};
 use crate::client::sql::Session;
 use crate::poll::PolledTable;
-use crate::poll::sql::Sql;
+use crate::poll::sql::{Sql, opaque};
 
 impl PolledTable {
     /// Returns a statement with a kept plan, if it can store these outcomes. It has a result row for each bucket that
@@ -29,13 +29,14 @@ impl PolledTable {
         let Sql { is_open, version, columns, .. } = &self.sql;
         let id = &columns.id;
         let fence = self.fence(&buckets, &tokens);
+        let opaque_ids = opaque(&format!("{ids}::int8[]"));
         let mark = self.mark();
         let is_ours = self.is_ours(&tokens);
         let marked = self.count_marked();
         format!(
             "WITH fence AS ({fence}), marked AS (
                  {mark} WHERE (SELECT count(*) FROM fence) = cardinality({buckets})
-                     AND {is_ours} AND {id} = ANY ({ids}::int8[])
+                     AND {is_ours} AND {id} = ANY ({opaque_ids})
                      AND {version} = ({versions}::int8[])[width_bucket({id}::int8, {ids})]
                  RETURNING {is_open} AS is_open)
              SELECT bucket, ({marked}) AS marked FROM fence"

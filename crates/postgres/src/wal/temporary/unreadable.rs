@@ -37,8 +37,8 @@ pub async fn precedes_publication(
     }
     let copy = match TemporarySlot::create(connection, session.endpoint(), publications, Some(slot)).await {
         Ok(copy) => copy.with_messages(false),
-        // Other checks report a missing privilege and an invalidated slot.
-        Err(Error::Server { .. }) => return Ok(false),
+        // Other checks report a missing privilege, an invalidated slot and a pooler.
+        Err(Error::Server { .. } | Error::SharedBackend { .. }) => return Ok(false),
         Err(error) => return Err(error),
     };
     let options = copy.plugin_options();
