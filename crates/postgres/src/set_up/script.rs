@@ -45,7 +45,9 @@ fn of_batch(batch: &Batch) -> String {
     let statements: String = batch.steps.iter().map(of_step).collect();
     match &batch.execution {
         Execution::Shared => format!("{BEGIN}\n\n{statements}COMMIT;\n\n"),
-        Execution::Locked(table, lock) => format!("{BEGIN}\n{};\n\n{statements}COMMIT;\n\n", lock.statements(table)),
+        Execution::Locked(..) => {
+            format!("{BEGIN}\n{};\n\n{statements}COMMIT;\n\n", batch.lock_statements().unwrap_or_default())
+        }
         Execution::Concurrent | Execution::Slot | Execution::Replication => statements,
     }
 }

@@ -18,6 +18,8 @@ pub struct Step {
     /// Whether a relay cannot run before this step has.
     pub is_required: bool,
     pub(crate) execution: Execution,
+    /// Statements that run in its transaction before it blocks the table's writers.
+    pub(crate) before_lock: Option<String>,
     /// The SQL condition under which a migration runs it. Without one, it can run twice.
     pub(crate) condition: Option<String>,
 }
@@ -78,6 +80,7 @@ impl Step {
             sql: without_semicolon(sql).to_owned(),
             is_required: true,
             execution: Execution::Shared,
+            before_lock: None,
             condition: None,
         }
     }
@@ -88,6 +91,10 @@ impl Step {
 
     pub(crate) fn executed(self, execution: Execution) -> Self {
         Self { execution, ..self }
+    }
+
+    pub(crate) fn prepared_by(self, before_lock: Option<String>) -> Self {
+        Self { before_lock, ..self }
     }
 
     pub(crate) fn only_if(self, condition: String) -> Self {

@@ -9,7 +9,7 @@ use walpost_postgres::admin::inspect::unique_indexes::was_polled;
 use walpost_postgres::client::sql;
 use walpost_postgres::objects::{Object, RelayTable};
 use walpost_postgres::set_up::access::web_roles::exposed_to_web;
-use walpost_postgres::set_up::{Caller, Plan, script};
+use walpost_postgres::set_up::{Batch, Caller, Plan, script};
 
 use crate::checks::{self, Context, Server, User};
 use crate::operations::checking::marker_indexes;
@@ -34,6 +34,9 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: boo
         refuse_unsafe_table(polled, &sql, &plan).await?;
     }
     if is_dry_run {
+        if Batch::of(plan.steps.clone()).iter().any(Batch::blocks_writers) {
+            say!("{}", script::comment(&steps::describe_size(polled, &sql).await).trim_end());
+        }
         say!("{}", script::dry_run(&plan).trim_end());
         for finding in &plan.missing_privileges {
             say!("{}", script::comment(&format!("warning: {finding}")).trim_end());

@@ -38,9 +38,7 @@ SELECT DISTINCT ON (reached.oid, kind, name)
        EXISTS (SELECT FROM pg_inherits WHERE inhrelid = reached.oid) AS is_child
 FROM reached JOIN pg_class USING (oid)
 CROSS JOIN LATERAL (
-    -- Bit 4 of tgtype stands for UPDATE.
-    SELECT CASE WHEN tgtype & 16 > 0 AND cardinality(tgattr) = 0 THEN 'u' ELSE 't' END,
-           tgname, tableoid, oid, 0, concat(':funcid ', tgfoid, ' ', tgqual)
+    SELECT 't', tgname, tableoid, oid, 0, concat(':funcid ', tgfoid, ' ', tgqual)
     FROM pg_trigger WHERE tgrelid = reached.oid AND NOT tgisinternal AND tgenabled <> 'D'
     UNION ALL
     SELECT 'r', rulename, tableoid, oid, 0, concat(ev_qual, ev_action) FROM pg_rewrite WHERE ev_class = reached.oid
@@ -98,9 +96,7 @@ pub(crate) struct ForeignCode {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// A trigger that fires for an update of any column.
-    UpdateTrigger,
-    OtherTrigger,
+    Trigger,
     /// A rule, or the definition of a view.
     Rule,
     Policy,
@@ -114,8 +110,7 @@ pub(crate) enum Part {
 impl ForeignCode {
     fn from_row(row: &Row) -> Result<Self, Error> {
         let part = match field(row, "kind")? {
-            "u" => Part::UpdateTrigger,
-            "t" => Part::OtherTrigger,
+            "t" => Part::Trigger,
             "r" => Part::Rule,
             "p" => Part::Policy,
             "c" => Part::Constraint,
@@ -140,7 +135,7 @@ impl ForeignCode {
 impl fmt::Display for ForeignCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let part = match self.part {
-            Part::UpdateTrigger | Part::OtherTrigger => "trigger",
+            Part::Trigger => "trigger",
             Part::Rule => "rule",
             Part::Policy => "policy",
             Part::Constraint => "constraint",

@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use indicatif::HumanBytes;
 use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::failure::chain;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::{inspect, table_costs};
 use walpost_postgres::client::sql;
 use walpost_postgres::set_up::{Batch, Caller, Step};
 
@@ -42,7 +43,12 @@ pub(super) async fn apply(
     let mut batches = Batch::of(steps).into_iter();
     let mut summary = Summary::default();
     let mut deadline = Instant::now() + WAIT_LIMIT;
+    let mut has_printed_size = false;
     while let Some(batch) = batches.next() {
+        if batch.blocks_writers() && !has_printed_size {
+            report!("{}", describe_size(polled, sql).await);
+            has_printed_size = true;
+        }
         summary.print(&batch.steps);
         if apply_patiently(polled, sql, &batch, deadline).await? {
             deadline = Instant::now() + WAIT_LIMIT;
@@ -53,6 +59,16 @@ pub(super) async fn apply(
         }
     }
     Ok(())
+}
+
+/// Says how large the table is, which decides how long a rewrite blocks its writers.
+pub(super) async fn describe_size(polled: Polled<'_>, sql: &sql::Session) -> String {
+    let table = &polled.outbox.table;
+    match table_costs::total_bytes(sql, table).await {
+        Ok(bytes) => format!("The table {table} takes {} with its indexes", HumanBytes(bytes)),
+        // A hardened server can deny the function, and the step reports any other failure itself.
+        Err(error) => format!("The size of the table {table} is unknown: {}", chain(&error)),
+    }
 }
 
 /// Applies a step once it gets its lock. Returns `false` if it was canceled so that writers can continue.
@@ -70,7 +86,8 @@ async fn apply_patiently(
         };
         let Err(error) = result else { return Ok(true) };
         match error.sqlstate() {
-            Some(QUERY_CANCELED) if batch.may_scan() => {
+            // A step that blocks writers has a timeout for its lock.
+            Some(QUERY_CANCELED) if batch.may_scan() && (has_given_way.get() || !batch.blocks_writers()) => {
                 // Otherwise an operator has canceled it.
                 if !has_given_way.get() {
                     return Err(explain(batch, error));

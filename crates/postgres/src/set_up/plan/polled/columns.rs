@@ -5,6 +5,7 @@ use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::hint::Hint;
 
 use super::TablePlanner;
+use super::numbering::Numbering;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::set_up::state_columns::{StateColumn, state_columns};
 use crate::set_up::step::Lock;
@@ -18,6 +19,8 @@ const EVENT_COLUMNS: [(&str, &str); 3] = [
 
 /// A constraint that proves that the ID is never NULL, so that `SET NOT NULL` need not scan the table under its lock.
 const ID_CHECK: &str = "walpost_id_not_null";
+
+const REWRITES: &str = "which rewrites the table: all its readers and writers wait until that is done";
 
 /// The clauses of one `ALTER TABLE`, and what they do.
 #[derive(Default)]
@@ -34,6 +37,12 @@ impl Changes {
         let name = quote_identifier(name);
         self.clauses.push(format!("ADD COLUMN {name} {definition}"));
         self.added.push(name);
+    }
+
+    fn add_first_column(&mut self, name: &str, definition: &str) {
+        self.add_column(name, definition);
+        self.clauses.rotate_right(1);
+        self.added.rotate_right(1);
     }
 
     fn alter_column(&mut self, name: &str, clause: &str, description: &str) {
@@ -60,13 +69,8 @@ impl TablePlanner<'_> {
         let names = &self.options.columns;
         let existing = &self.shape.description;
         let lacks_id = !self.has_column(&names.id);
-        let mut is_numbered = lacks_id && self.facts.has_rows && self.shape.heirs.is_empty() && self.number_rows();
-        if lacks_id && !is_numbered && !self.supports_identity() {
-            self.add_serial_id();
-            is_numbered = true;
-        }
         let mut changes = Changes::default();
-        self.add_state_columns(&mut changes, is_numbered);
+        self.add_state_columns(&mut changes);
         self.add_event_columns(&mut changes);
         if existing.column(&names.next_attempt_at).is_some_and(|column| column.not_null) {
             changes.alter_column(&names.next_attempt_at, "DROP NOT NULL", "allows NULL in");
@@ -80,8 +84,16 @@ impl TablePlanner<'_> {
         }
         let adds_message_id =
             self.outbox.router.required_columns().contains(&"message_id") && !self.has_column("message_id");
-        // These two columns get another value in each row.
-        self.alter_columns(&changes, (lacks_id && !is_numbered) || adds_message_id);
+        let clauses: String = changes.clauses.iter().map(|clause| format!(",\n    {clause}")).collect();
+        if !lacks_id {
+            // That column gets another value in each row.
+            self.alter_columns(&changes, adds_message_id);
+        } else if let Some(numbering) = self.numbering(&clauses) {
+            self.number_rows(numbering, &changes);
+        } else {
+            changes.add_first_column(&names.id, &self.id_definition());
+            self.alter_columns(&changes, true);
+        }
         if !self.has_column(&names.status) && self.options.sent_flag.is_none() {
             self.note_pending_rows();
         }
@@ -95,19 +107,33 @@ impl TablePlanner<'_> {
         let sql = format!("ALTER TABLE {}\n    {}", quote_table(table), changes.clauses.join(",\n    "));
         let mut description = format!("alters {table} for polling: it {}", changes.description());
         if rewrites {
-            description += ", which rewrites the table: all its readers and writers wait until that is done";
+            description += &format!(", {REWRITES}");
         }
         self.alter(if rewrites { Lock::Rewrite } else { Lock::All }, &description, &sql);
     }
 
-    /// Adds the relay's own columns, and reports those of a wrong type.
-    fn add_state_columns(&mut self, changes: &mut Changes, has_id: bool) {
+    /// Plans the ID column and the other changes as one rewrite.
+    fn number_rows(&mut self, numbering: Numbering, changes: &Changes) {
+        let mut description = format!("alters {} for polling: it {}", self.outbox.table, numbering.description);
+        if !changes.clauses.is_empty() {
+            description += &format!(", and {}", changes.description());
+        }
+        let step = self.alteration(Lock::Rewrite, &format!("{description}, {REWRITES}"), &numbering.sql);
+        self.plan.steps.push(step.prepared_by(numbering.before_lock));
+    }
+
+    fn id_definition(&self) -> String {
+        let id = state_columns(self.options).into_iter().find(|column| column.key == "id");
+        id.map(|column| column.definition).unwrap_or_default()
+    }
+
+    /// Adds the relay's own columns apart from the ID, and reports those of a wrong type.
+    fn add_state_columns(&mut self, changes: &mut Changes) {
         for StateColumn { key, name, definition, accepts } in state_columns(self.options) {
-            if key == "id" && has_id {
-                continue;
-            }
             let Some(kind) = self.shape.kind_of(name) else {
-                changes.add_column(name, &definition);
+                if key != "id" {
+                    changes.add_column(name, &definition);
+                }
                 continue;
             };
             if !accepts(kind) {

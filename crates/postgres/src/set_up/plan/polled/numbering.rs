@@ -1,7 +1,16 @@
 //! Adds the ID column where a plain identity column would be wrong.
 //!
 //! Existing rows are numbered in the order of their times. An identity column would number them in physical order, in
-//! which an updated row comes after newer ones.
+//! which an updated row comes after newer ones. The rows that are already sent need that order too, for a replay.
+//!
+//! # Design decisions
+//!
+//! - **Fill the column while PostgreSQL rewrites the table.** An `UPDATE` would insert each row into each index, and
+//!   double the table.
+//! - **Sort the rows before the lock.** Under the lock, only the rows from the earliest time that has been written since
+//!   are sorted again. Those are usually the last few seconds' worth.
+//! - **Hand the numbers out through cursors.** A rewrite reads the rows in physical order, so two scratch tables list them
+//!   in that order. A lookup for each row would take three times as long, and an array would need memory for all rows.
 
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
@@ -9,30 +18,77 @@ use walpost_core::table::TableName;
 
 use super::TablePlanner;
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
-use crate::poll::sql::prepare_triggers;
-use crate::set_up::access::foreign_code::Part;
 use crate::set_up::polled_table::name_with;
-use crate::set_up::step::Lock;
 
 /// The first version in which partitions share the identity column of their table.
 const SHARED_IDENTITY_VERSION: i32 = 170_000;
 
+/// The sorts get as much memory as that of an index would. Each scan must start at the first page.
+const SETTINGS: &str = "SET LOCAL synchronize_seqscans = off; SET LOCAL DateStyle = ISO;
+SELECT set_config('work_mem', current_setting('maintenance_work_mem'), true),
+    set_config('walpost.oldest_running', pg_snapshot_xmin(pg_current_snapshot())::xid::text, true)";
+
+/// The body of the function that returns a row's number. It passes the rows that were deleted or numbered again.
+const NEXT_NUMBER: &str = "
+DECLARE
+    listed_leaf oid; listed_place tid; number int8;
+BEGIN
+    LOOP
+        FETCH numbers INTO listed_leaf, listed_place, number;
+        IF listed_place = place AND listed_leaf = leaf THEN RETURN number; END IF;
+        IF NOT FOUND THEN RAISE 'walpost has no number for the row % of %', place, leaf::regclass; END IF;
+    END LOOP;
+END";
+
+/// The statements that add the ID column, in a rewrite of the table.
+pub(super) struct Numbering {
+    /// What they do, as a phrase that starts with a verb.
+    pub(super) description: String,
+    /// Those that run while the application can still write.
+    pub(super) before_lock: Option<String>,
+    pub(super) sql: String,
+}
+
+/// The quoted names of the objects that exist only in the numbering's transaction.
+struct Scratch {
+    /// The numbers of the rows that the first sort has seen.
+    early: String,
+    /// The numbers of the rows that are sorted under the lock.
+    late: String,
+    function: String,
+}
+
+impl Scratch {
+    fn beside(table: &TableName) -> Self {
+        let name = |suffix| quote_table(&TableName { schema: table.schema.clone(), table: name_with(table, suffix) });
+        Self { early: name("_walpost_early"), late: name("_walpost_late"), function: name("_walpost_number") }
+    }
+}
+
 impl TablePlanner<'_> {
+    /// Returns how to add the ID column, unless an identity column will do. `clauses` are further changes of the table,
+    /// each after a comma, which share its rewrite.
+    pub(super) fn numbering(&mut self, clauses: &str) -> Option<Numbering> {
+        if self.facts.has_rows
+            && self.shape.heirs.is_empty()
+            && let Some(time) = self.time_to_number_by()
+        {
+            return Some(self.by_time(&time, clauses));
+        }
+        if self.supports_identity() { None } else { Some(self.serial(clauses)) }
+    }
+
     /// Returns whether an identity column would also fill the rows that are inserted straight into a partition.
-    pub(super) fn supports_identity(&self) -> bool {
+    fn supports_identity(&self) -> bool {
         self.shape.kind != 'p' || self.version >= SHARED_IDENTITY_VERSION
     }
 
-    /// Plans an ID column with a sequence as its default, which numbers any rows in physical order.
-    pub(super) fn add_serial_id(&mut self) {
+    /// Adds an ID column with a sequence as its default, which numbers any rows in physical order.
+    fn serial(&self, clauses: &str) -> Numbering {
         let id = quote_identifier(&self.options.columns.id);
         let table = quote_table(&self.outbox.table);
-        let sql = format!("ALTER TABLE {table} ADD COLUMN {id} bigserial;\n{}", self.share_sequence());
-        let description = format!(
-            "adds the column {id} to {}, which rewrites the table: all its readers and writers wait until that is done",
-            self.outbox.table
-        );
-        self.alter(Lock::Rewrite, &description, &sql);
+        let sql = format!("ALTER TABLE {table} ADD COLUMN {id} bigserial{clauses};\n{}", self.share_sequence());
+        Numbering { description: format!("adds the column {id}"), before_lock: None, sql }
     }
 
     /// Returns the statements that fill the existing ID column of new rows from a sequence.
@@ -72,15 +128,15 @@ impl TablePlanner<'_> {
         format!("pg_get_serial_sequence({table}, {})", quote_literal(&self.options.columns.id))
     }
 
-    /// Plans the ID column, and returns `true`. Without a time column it only adds a note.
-    pub(super) fn number_rows(&mut self) -> bool {
+    /// Returns the quoted time column, and adds a note about the rows whose order it cannot show.
+    fn time_to_number_by(&mut self) -> Option<String> {
         let Some(time) = &self.options.order_column else {
             let message = "the table has no time column, so its rows are numbered in physical order, which can reorder \
                            the unsent events of a key";
             let remedy =
                 "set time_column in [[outbox]] to a timestamp column, or let the old relay publish those rows first";
             self.report(Severity::Note, codes::POLL_ROWS_UNORDERED, message, remedy);
-            return false;
+            return None;
         };
         let message = format!(
             "rows with the same value in \"{time}\" are numbered by their last write, so a row that was updated can \
@@ -92,50 +148,96 @@ impl TablePlanner<'_> {
             &message,
             "if the old relay has updated unsent rows, let it publish them first",
         );
-        self.refuse_foreign_code();
-        let description = format!(
-            "adds the column {} to {} and numbers the rows by {}, which rewrites the table: all its readers and \
-             writers wait until that is done",
-            quote_identifier(&self.options.columns.id),
-            self.outbox.table,
-            quote_identifier(time)
-        );
-        self.alter(Lock::Rewrite, &description, &self.numbering_sql(time));
-        true
+        Some(quote_identifier(time))
     }
 
-    /// The `UPDATE` runs the table's triggers and constraints with this role's privileges.
-    fn refuse_foreign_code(&mut self) {
-        let Some(code) =
-            self.facts.foreign_code.iter().find(|code| !matches!(code.part, Part::Default | Part::OtherTrigger))
-        else {
-            return;
-        };
-        let message = format!("numbering the rows would run {code} with this role's privileges");
-        let remedy = "run this command with the URL of the table's owner in WALPOST_SOURCE__URL";
-        self.refuse(codes::FOREIGN_CODE, &message, remedy);
-    }
-
-    fn numbering_sql(&self, time: &str) -> String {
+    fn by_time(&self, time: &str, clauses: &str) -> Numbering {
         let table = quote_table(&self.outbox.table);
-        let target = if self.shape.kind == 'p' { table.clone() } else { format!("ONLY {table}") };
         let id = quote_identifier(&self.options.columns.id);
+        let scratch = Scratch::beside(&self.outbox.table);
+        let Scratch { early, late, function } = &scratch;
+        let before_lock = [
+            SETTINGS.to_owned(),
+            format!("CREATE UNLOGGED TABLE {early} AS {}", self.numbered_rows(time, "true")),
+            format!("CREATE UNLOGGED TABLE {late} (LIKE {early})"),
+            format!("SELECT set_config('walpost.last_number', count(*)::text, true) FROM {early}"),
+            format!(
+                "CREATE FUNCTION {function}(numbers refcursor, leaf oid, place tid) RETURNS int8 LANGUAGE plpgsql \
+                 AS $${NEXT_NUMBER} $$"
+            ),
+        ];
         let statements = [
             format!("ALTER TABLE {table} ADD COLUMN {id} bigint"),
-            prepare_triggers(&self.outbox.table, Some(self.shape)),
-            // Rows with the same time are usually those of one transaction, and `cmin` counts its statements.
-            format!(
-                "UPDATE {target} AS walpost_row SET {id} = walpost_number FROM (
-    SELECT tableoid AS walpost_table, ctid AS walpost_place,
-        row_number() OVER (ORDER BY {}, age(xmin) DESC, cmin::text::int8, ctid) AS walpost_number
-    FROM {target}) AS numbered
-WHERE (walpost_row.tableoid, walpost_row.ctid) = (walpost_table, walpost_place)",
-                quote_identifier(time)
-            ),
-            format!("ALTER TABLE {table} ALTER COLUMN {id} SET NOT NULL"),
+            self.rewrite(time, &scratch, clauses),
             self.fill_from_sequence(),
-            format!("SELECT setval({}, max({id})) FROM {table}", self.sequence_of_id()),
+            format!(
+                "SELECT setval({}, current_setting('walpost.last_number')::int8 + count(*) + 1, false) FROM {late}",
+                self.sequence_of_id()
+            ),
+            format!("DROP FUNCTION {function}(refcursor, oid, tid); DROP TABLE {early}, {late}"),
         ];
-        statements.join(";\n")
+        Numbering {
+            description: format!("adds the column {id} and numbers the rows by {time}"),
+            before_lock: Some(before_lock.join(";\n")),
+            sql: statements.join(";\n"),
+        }
+    }
+
+    /// Returns the block that numbers the late rows, and rewrites the table.
+    fn rewrite(&self, time: &str, Scratch { early, late, function }: &Scratch, clauses: &str) -> String {
+        let table = quote_table(&self.outbox.table);
+        let id = quote_identifier(&self.options.columns.id);
+        let rows = self.rows();
+        let late_rows = self.numbered_rows(time, &format!("(o.{time} < walpost_boundary.time) IS NOT TRUE"));
+        // `ALTER TABLE` takes no variables, so they are put between these parts as literals.
+        let parts = [
+            format!("ALTER TABLE {table} ALTER COLUMN {id} TYPE bigint USING CASE WHEN {time} < "),
+            format!(
+                " THEN {function}('walpost_early', tableoid, ctid) ELSE {function}('walpost_late', tableoid, ctid) + "
+            ),
+            format!(" END,\n    ALTER COLUMN {id} SET NOT NULL{clauses}"),
+        ];
+        let [start, middle, end] = parts.map(|part| quote_literal(&part));
+        // The boundary is the earliest time of a row that the first sort may not have seen.
+        let body = format!(
+            "SELECT coalesce(min(o.{time}) FILTER (WHERE age(o.xmin) <= walpost_age), 'infinity') AS time
+INTO walpost_boundary FROM {rows} AS o;
+INSERT INTO {late} {late_rows};
+OPEN walpost_early NO SCROLL FOR SELECT * FROM {early};
+OPEN walpost_late NO SCROLL FOR SELECT * FROM {late};
+EXECUTE {start} || quote_literal(walpost_boundary.time)
+    || {middle} || current_setting('walpost.last_number')
+    || {end};
+CLOSE walpost_early;
+CLOSE walpost_late"
+        );
+        let variables = "walpost_age integer := age(current_setting('walpost.oldest_running')::xid);
+walpost_boundary record;
+walpost_early refcursor := 'walpost_early';
+walpost_late refcursor := 'walpost_late';";
+        do_block(variables, &body)
+    }
+
+    fn rows(&self) -> String {
+        let table = quote_table(&self.outbox.table);
+        if self.shape.kind == 'p' { table } else { format!("ONLY {table}") }
+    }
+
+    /// Returns the query that numbers some rows from 1, and lists them in the order in which a rewrite reads them.
+    fn numbered_rows(&self, time: &str, condition: &str) -> String {
+        let mut source = format!("{} AS o", self.rows());
+        let mut order = "o.ctid";
+        if self.shape.kind == 'p' {
+            // This function and `ALTER TABLE` both take the order of the partitions from `find_all_inheritors`.
+            let table = quote_literal(&quote_table(&self.outbox.table));
+            source += &format!(" JOIN pg_partition_tree({table}) WITH ORDINALITY AS tree ON tree.relid = o.tableoid");
+            order = "tree.ordinality, o.ctid";
+        }
+        // Rows with the same time are usually those of one transaction, and `cmin` counts its statements.
+        format!(
+            "SELECT o.tableoid AS leaf, o.ctid AS place,
+        row_number() OVER (ORDER BY o.{time}, age(o.xmin) DESC, o.cmin::text::int8, o.ctid) AS number
+    FROM {source} WHERE {condition} ORDER BY {order}"
+        )
     }
 }
