@@ -113,7 +113,12 @@ async fn tail_wal(configured: &Settings, tables: &Tables<'_>, printer: &mut Prin
 async fn tail_table(polled: Polled<'_>, tables: &Tables<'_>, printer: &mut Printer) -> Result<(), SetupError> {
     let sql = tables.sql;
     let mut arrivals = Arrivals::start(sql, &polled.open(sql, None).await?).await?;
-    printer.print_all(&tables.newest(|query| arrivals.restrict(query)).await?);
+    let newest = tables.newest(|query| arrivals.restrict(query)).await?;
+    printer.print_all(&newest);
+    for record in newest {
+        // A polled row's position is its ID.
+        arrivals.pass_over(record.identity.ordinal.cast_signed());
+    }
     let Some(outbox) = tables.outboxes.first().filter(|_| tables.options.follows) else { return Ok(()) };
     output::warning(&may_miss_rows(polled));
     announce(polled.settings);

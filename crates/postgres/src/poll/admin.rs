@@ -313,7 +313,9 @@ impl PolledTable {
         let is_open = states.is_empty() || states.contains(&State::Waiting);
         let is_possible = is_open && outbox.as_ref().is_none_or(|name| *name == self.outbox.table);
         conditions.extend((!is_possible).then(|| "false".to_owned()));
-        conditions.extend((!ids.is_empty()).then(|| format!("{id} = ANY ({})", array(ids.iter().copied()))));
+        if !ids.is_empty() {
+            conditions.push(format!("{id} = ANY ({})", opaque(&array(ids.iter().copied()))));
+        }
         let [_, _, key_text] = &self.sql.texts;
         conditions.extend(key.as_ref().map(|key| format!("{key_text} = {}", quote_literal(key))));
         conditions.extend(reason.as_ref().map(|part| {

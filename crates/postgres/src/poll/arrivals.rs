@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::PolledTable;
-use super::sql::{Sql, array};
+use super::sql::{Sql, array, opaque};
 use crate::client::error::Error;
 use crate::client::sql::Session;
 use crate::snapshot::stored::{RowQuery, StoredRow};
@@ -32,10 +32,21 @@ impl Arrivals {
         Ok(arrivals)
     }
 
-    /// Makes a query select only the events that have arrived so far.
+    /// Makes a query select only the events up to the newest that has arrived. Among them can be a row that has committed
+    /// since, so pass the IDs of the result to [`Self::pass_over`].
     pub fn restrict(&self, query: &mut RowQuery) {
-        let older = self.floor.map(|floor| format!(" OR {} <= {floor}", self.sql.columns.id)).unwrap_or_default();
-        query.conditions.extend([self.has_id(self.seen.iter().copied()) + &older, self.is_event()]);
+        let has_arrived = match self.seen.last() {
+            Some(newest) => format!("{} <= {newest}", self.sql.columns.id),
+            None => "false".to_owned(),
+        };
+        query.conditions.extend([has_arrived, self.is_event()]);
+    }
+
+    /// Keeps a row from counting as new.
+    pub fn pass_over(&mut self, id: i64) {
+        if self.floor.is_none_or(|floor| id > floor) {
+            self.seen.insert(id);
+        }
     }
 
     /// Returns the IDs that are new since the last call, in order.
@@ -45,12 +56,9 @@ impl Arrivals {
 
     /// Reads those rows with these IDs that the query selects.
     pub async fn read(&self, session: &Session, mut query: RowQuery, ids: &[i64]) -> Result<Vec<StoredRow>, Error> {
-        query.conditions.extend([self.has_id(ids.iter().copied()), self.is_event()]);
+        let has_id = format!("{} = ANY ({})", self.sql.columns.id, opaque(&array(ids.iter().copied())));
+        query.conditions.extend([has_id, self.is_event()]);
         query.fetch(session).await
-    }
-
-    fn has_id(&self, ids: impl Iterator<Item = i64>) -> String {
-        format!("{} = ANY ({})", self.sql.columns.id, array(ids))
     }
 
     /// No relay publishes a row with another status.

@@ -10,7 +10,7 @@ use walpost_core::poll::Outcomes;
 
 use super::PolledTable;
 use super::rejected::{MAX_REJECTED, is_row_error};
-use super::sql::{LONG_WAIT, SHORT_WAIT, Sql, array};
+use super::sql::{LONG_WAIT, SHORT_WAIT, Sql, array, opaque};
 use super::write::{Unstored, Written, all_rows, arrays, parked_rows, sent_rows};
 use crate::client::error::Error;
 use crate::client::sql::Session;
@@ -163,7 +163,8 @@ impl HeldOutcomes {
         let (ids, versions) = arrays(&self.iter().flat_map(all_rows).collect::<Vec<_>>());
         let is_held = sql.is_among(&format!("SELECT unnest({ids}), unnest({versions})"));
         let unpublished = self.iter().filter(|row| row.sent.is_empty()).flat_map(all_rows).map(|(id, _)| id);
-        let blocked_keys = format!("SELECT {key} FROM {table} WHERE {} = ANY ({})", columns.id, array(unpublished));
+        let unpublished = opaque(&array(unpublished));
+        let blocked_keys = format!("SELECT {key} FROM {table} WHERE {} = ANY ({unpublished})", columns.id);
         format!("AND NOT ({is_held}) AND ({key} = ANY (ARRAY({blocked_keys}))) IS NOT TRUE")
     }
 }

@@ -242,7 +242,7 @@ impl RowQuery {
     /// Reads a few rows in one round trip, in their order.
     pub(crate) async fn fetch(&self, session: &Session) -> Result<Vec<StoredRow>, Error> {
         let mut rows = Vec::new();
-        for row in session.text_rows(&self.select()).await? {
+        for row in session.text_rows(&self.select_once()).await? {
             rows.push(parse(self.table.id, (0..row.len()).map(|index| row.text(index).map(str::as_bytes)))?);
         }
         rows.sort_by_key(|row| row.sort_key);
