@@ -36,6 +36,17 @@ fn explain_and_a_batch_need_little_memory_beside_many_partitions() {
 }
 
 #[test]
+#[ignore = "slow: creates many partitions"]
+fn poll_mode_stays_within_the_bounds_beside_many_partitions() {
+    let shape = Shape::PolledAdoptedPartitions;
+    let sizes = both_sizes(shape, 40);
+    for work in Work::all_of(shape) {
+        let (small, large) = costs_of(&sizes, work);
+        println!("{work}: {small:?} {large:?}");
+    }
+}
+
+#[test]
 #[ignore = "slow: watches an idle relay"]
 fn other_published_tables_cost_an_idle_relay_nothing() {
     let mut shapes = vec![Shape::ListedTables];

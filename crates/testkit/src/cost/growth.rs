@@ -24,6 +24,9 @@ const SETTLING: Duration = Duration::from_secs(9);
 /// An idle relay checks the catalog three times in this period.
 const IDLE: Duration = Duration::from_secs(15);
 
+/// The events that are waiting when [`Work::Drain`] begins.
+const BACKLOG_ROWS: u32 = 5000;
+
 /// A running session reports its buffers late, so those of the relay are its statements' own.
 const OF_STATEMENTS: &str = "
 SELECT coalesce(sum(calls), 0), coalesce(sum(shared_blks_hit + shared_blks_read), 0)
@@ -45,6 +48,10 @@ pub enum Work {
     Explain,
     /// The preview of a replay of the last hour.
     Replay,
+    /// `walpost tail --last` for a key with three events.
+    Tail,
+    /// `walpost run --drain` with a backlog of 5,000 events.
+    Drain,
     /// A prune of the rows from before the last week.
     Prune,
     /// `walpost dlq drop --all`.
@@ -56,6 +63,9 @@ impl Work {
     #[must_use]
     pub fn all_of(shape: Shape) -> Vec<Self> {
         let mut all = vec![Self::Start, Self::Idle, Self::Status, Self::Check, Self::Explain, Self::Replay];
+        if shape.has_partitions() {
+            all.extend([Self::Tail, Self::Drain]);
+        }
         // The tables of a pattern cannot be pruned.
         if shape != Shape::Tenants {
             all.push(Self::Prune);
@@ -76,6 +86,8 @@ impl fmt::Display for Work {
             Self::Check => "`check`",
             Self::Explain => "`explain`",
             Self::Replay => "preview of `replay`",
+            Self::Tail => "`tail --last`",
+            Self::Drain => "`run --drain`",
             Self::Prune => "`prune`",
             Self::Drop => "`dlq drop --all`",
         })
@@ -93,7 +105,7 @@ pub struct Cost {
     pub backend_bytes: u64,
 }
 
-/// A set-up in WAL mode that has one shape and size. No instance runs between the measurements.
+/// A set-up that has one shape and size. No instance runs between the measurements.
 #[derive(Debug)]
 pub struct Grown {
     /// The set-up.
@@ -123,10 +135,14 @@ impl Grown {
         match work {
             Work::Start => self.start().and_then(|(relay, cost)| Ok(relay.stop(LIMIT).map(|_| cost)?)),
             Work::Idle => self.idle(),
+            Work::Status if self.shape.is_polled() => self.command("status", "[poll_no_instance]"),
             Work::Status => self.command("status", "[slot_inactive]"),
+            Work::Check if self.shape.is_polled() => self.command("check", "check passed"),
             Work::Check => self.command("check", "[wal_retention_unlimited]"),
             Work::Explain => self.explain(),
             Work::Replay => self.command("replay --since 1h --include-unproven", "dry run"),
+            Work::Tail => self.command(&format!("tail --key {SOUGHT_KEY} --last 10 --no-follow"), SOUGHT_KEY),
+            Work::Drain => self.drain(),
             Work::Prune => self.prune(),
             Work::Drop => self.command("dlq drop --all --yes", &self.size.to_string()),
         }
@@ -152,6 +168,13 @@ impl Grown {
         if output.matches(&format!(r#""state":"{state}""#)).count() != SOUGHT_ROWS as usize {
             return Err(Error::Undone(format!("explain did not find the events:\n{output}")));
         }
+        Ok(cost)
+    }
+
+    fn drain(&self) -> Result<Cost, Error> {
+        self.metered.insert_new_rows(BACKLOG_ROWS)?;
+        let (_, cost) = self.run("run --drain")?;
+        self.command(&format!("explain --key new-{BACKLOG_ROWS} --json"), r#""state":"published""#)?;
         Ok(cost)
     }
 
@@ -181,8 +204,9 @@ impl Grown {
     fn start(&self) -> Result<(Relay, Cost), Error> {
         self.of_relay(|| {
             let relay = self.metered.shop.start_instance()?;
-            // The relay logs this note after it has inspected all tables.
-            relay.wait_for_log("[wal_retention_unlimited]", LIMIT)?;
+            // The relay logs these after it has inspected all tables.
+            let logged = if self.shape.is_polled() { "[polling]" } else { "[wal_retention_unlimited]" };
+            relay.wait_for_log(logged, LIMIT)?;
             sleep(END_OF_START);
             Ok(relay)
         })

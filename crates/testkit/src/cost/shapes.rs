@@ -34,6 +34,10 @@ pub enum Shape {
     OwnPartitions,
     /// A team's daily partitions, which each had rows before `init`.
     AdoptedPartitions,
+    /// walpost's own daily partitions, after a switch to poll mode.
+    PolledOwnPartitions,
+    /// A team's daily partitions, in poll mode.
+    PolledAdoptedPartitions,
     /// Tables that the publication lists beside the outbox.
     ListedTables,
     /// Tables in the schema that the publication lists. This needs PostgreSQL 15.
@@ -50,9 +54,11 @@ pub enum Shape {
 
 impl Shape {
     /// All shapes, each with its usual size.
-    pub const USUAL: [(Self, u32); 8] = [
+    pub const USUAL: [(Self, u32); 10] = [
         (Self::OwnPartitions, 40),
         (Self::AdoptedPartitions, 40),
+        (Self::PolledOwnPartitions, 40),
+        (Self::PolledAdoptedPartitions, 40),
         (Self::ListedTables, 100),
         (Self::TablesInSchema, 100),
         (Self::Tenants, 50),
@@ -72,6 +78,14 @@ impl Shape {
         }
     }
 
+    pub(super) fn is_polled(self) -> bool {
+        matches!(self, Self::PolledOwnPartitions | Self::PolledAdoptedPartitions)
+    }
+
+    pub(super) fn has_partitions(self) -> bool {
+        self.is_polled() || matches!(self, Self::OwnPartitions | Self::AdoptedPartitions)
+    }
+
     pub(super) fn has_dlq_entries(self) -> bool {
         matches!(self, Self::DeadLetters | Self::DeferredRows)
     }
@@ -82,6 +96,8 @@ impl fmt::Display for Shape {
         f.write_str(match self {
             Self::OwnPartitions => "of walpost's own partitions",
             Self::AdoptedPartitions => "adopted partitions",
+            Self::PolledOwnPartitions => "of walpost's own partitions, in poll mode",
+            Self::PolledAdoptedPartitions => "adopted partitions, in poll mode",
             Self::ListedTables => "tables that the publication lists",
             Self::TablesInSchema => "tables in the published schema",
             Self::Tenants => "tenants of a pattern",
@@ -99,6 +115,15 @@ impl Metered {
         match shape {
             Shape::OwnPartitions => self.build_own_partitions(size)?,
             Shape::AdoptedPartitions => self.build_adopted_partitions(size)?,
+            Shape::PolledOwnPartitions => {
+                self.create_own_partitioned_table()?;
+                self.administer(FORGET_SET_UP)?;
+                self.build_polled_partitions(size)?;
+            }
+            Shape::PolledAdoptedPartitions => {
+                self.create_partitioned_table()?;
+                self.build_polled_partitions(size)?;
+            }
             Shape::ListedTables | Shape::TablesInSchema => self.build_tables(shape, size)?,
             Shape::Tenants | Shape::Sections => self.build_tenants(shape, size)?,
             Shape::DeadLetters | Shape::DeferredRows => self.allow_dlq_entries(size)?,
@@ -116,20 +141,38 @@ impl Metered {
         self.administer("VACUUM ANALYZE")
     }
 
-    fn build_own_partitions(&self, size: u32) -> Result<(), Error> {
+    fn create_own_partitioned_table(&self) -> Result<(), Error> {
         self.administer("DROP TABLE outbox")?;
-        self.init(&["--with-prune", "--with-outbox", "--partitioned"])?;
+        self.init(&["--with-prune", "--with-outbox", "--partitioned"])
+    }
+
+    fn build_own_partitions(&self, size: u32) -> Result<(), Error> {
+        self.create_own_partitioned_table()?;
         self.administer(&daily_partitions(size))?;
         self.drain()?;
         self.administer(&rows_of_past_days(size))
     }
 
-    fn build_adopted_partitions(&self, size: u32) -> Result<(), Error> {
+    fn create_partitioned_table(&self) -> Result<(), Error> {
         self.administer(
             "CREATE TABLE split (LIKE outbox INCLUDING DEFAULTS, PRIMARY KEY (id, created_at))
                  PARTITION BY RANGE (created_at);
              DROP TABLE outbox; ALTER TABLE split RENAME TO outbox",
-        )?;
+        )
+    }
+
+    fn build_polled_partitions(&mut self, size: u32) -> Result<(), Error> {
+        self.shop.configure(|config| {
+            let polling = config.set("source", "mode", "'poll'").set("poll.columns", "id", "'walpost_id'");
+            polling.outbox_key("layout", "'debezium'")
+        })?;
+        self.init(&[])?;
+        self.administer(&daily_partitions(size))?;
+        self.administer(&rows_of_past_days(size))
+    }
+
+    fn build_adopted_partitions(&self, size: u32) -> Result<(), Error> {
+        self.create_partitioned_table()?;
         self.administer(&daily_partitions(size))?;
         self.administer(&rows_of_past_days(size))?;
         self.init(&["--with-prune"])
@@ -190,6 +233,11 @@ impl Metered {
         wait_until("the entries of the DLQ", LIMIT, is_filled)?;
         relay.stop(LIMIT)?;
         Ok(())
+    }
+
+    /// Inserts events of today, each with its own key.
+    pub(super) fn insert_new_rows(&self, rows: u32) -> Result<(), Error> {
+        self.administer(&insert("outbox", rows, ROUTE, "'new-' || n", "now()"))
     }
 
     fn init(&self, options: &[&str]) -> Result<(), Error> {
