@@ -1,15 +1,16 @@
 //! WAL mode cannot work through a connection pooler, and poll mode sends it one transaction at a time.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use walpost_testkit::relay::toml_string;
+use walpost_testkit::relay::{Says as _, toml_string};
 use walpost_testkit::servers::{PgBouncer, shared_kafka, shared_postgres};
 
-use crate::support::events::{call, stop};
+use super::front::{read_sized, read_tagged};
+use crate::support::events::{call, events_rig, generate_config, insert, stop};
 use crate::support::polling::Polling;
 use crate::support::rig::Rig;
 
@@ -20,22 +21,6 @@ fn wal_mode_names_a_pooler() {
     let url = toml_string(&pooler.url(rig.database.name()));
     rig.configure(|config| config.stdout().outbox("public.outbox", &[]).set("source", "url", &url));
     rig.call(&["init", "--with-outbox"]).assert_said(4, &["pooler"]);
-}
-
-/// Reads the part of a message that starts with its length.
-fn read_sized(stream: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let mut message = length.to_vec();
-    message.resize(u32::from_be_bytes(length) as usize, 0);
-    stream.read_exact(&mut message[4..])?;
-    Ok(message)
-}
-
-fn read_tagged(stream: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut tag = [0];
-    stream.read_exact(&mut tag)?;
-    Ok([tag.to_vec(), read_sized(stream)?].concat())
 }
 
 /// Forwards requests, and counts those that the server answers with `ReadyForQuery`.
@@ -135,4 +120,32 @@ fn poll_mode_sends_a_pooler_one_transaction_at_a_time() {
     stop(relay);
     assert_eq!(overlaps.load(Ordering::SeqCst), 0);
     assert_eq!(rig.assert_in_order(1..=1000), 0);
+}
+
+#[test]
+fn proxy_that_passes_the_startup_options_is_not_refused() {
+    let (mut rig, _) = events_rig("passing_proxy");
+    let (port, _) = watching_pooler(rig.database.endpoint().port());
+    let url = format!("postgres://postgres@127.0.0.1:{port}/{}?sslmode=disable", rig.database.name());
+    rig.configure(|config| config.set("source", "url", &toml_string(&url)));
+    rig.init();
+    insert(&rig, "key", 3, "0");
+    for line in ["run --drain", "wait", "replay --since 1h --yes", "prune --older-than published --yes"] {
+        call(&rig, line).assert_success();
+    }
+    assert_eq!(rig.value("SELECT count(*) FROM events"), "0");
+    let (file, log) = generate_config(&url);
+    assert!(!file.contains(r#"mode = "poll""#), "{log}");
+}
+
+#[test]
+fn config_new_chooses_poll_mode_behind_a_pooler() {
+    let rig = Rig::empty("pooled_config");
+    let refusing = PgBouncer::start(shared_postgres()).unwrap();
+    let ignoring = PgBouncer::start_ignoring_options(shared_postgres(), 2).unwrap();
+    for pooler in [refusing, ignoring] {
+        let (file, log) = generate_config(&pooler.url(rig.database.name()));
+        assert!(file.contains(r#"mode = "poll""#), "{file}");
+        assert!(log.says("[poll_mode_chosen] … connection pooler"), "{log}");
+    }
 }

@@ -5,6 +5,7 @@ mod kafka_tokens;
 mod leaks;
 mod libpq;
 mod rotation;
+mod strictness;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

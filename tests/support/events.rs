@@ -1,10 +1,12 @@
 //! A small outbox with numeric IDs, for the commands that read and prune it.
 
+use std::process::Command;
+
 use walpost_testkit::consumer::Received;
 use walpost_testkit::exposition::Page;
 use walpost_testkit::relay::{Ended, Relay};
 
-use crate::support::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig, WALPOST};
 
 /// Creates a table `events` with serial IDs and a time column, whose rows go to one topic. Returns that topic too.
 pub(crate) fn events_rig(label: &str) -> (Rig, String) {
@@ -75,6 +77,16 @@ pub(crate) fn assert_no_temporary_slot(rig: &Rig) {
 #[track_caller]
 pub(crate) fn call(rig: &Rig, line: &str) -> Ended {
     rig.call(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// Runs `walpost config new` for a URL, and returns the file and the log.
+#[track_caller]
+pub(crate) fn generate_config(url: &str) -> (String, String) {
+    let mut command = Command::new(&*WALPOST);
+    let printed = command.env_clear().args(["config", "new", "--sink", "stdout", "--url", url]).output().unwrap();
+    let log = String::from_utf8(printed.stderr).unwrap();
+    assert!(printed.status.success(), "{log}");
+    (String::from_utf8(printed.stdout).unwrap(), log)
 }
 
 pub(crate) fn metric(relay: &Relay, name: &str, labels: &[(&str, &str)]) -> Option<f64> {

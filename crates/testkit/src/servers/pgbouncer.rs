@@ -32,7 +32,7 @@ impl PgBouncer {
     ///
     /// Fails if PgBouncer cannot be installed, or does not start.
     pub fn start(server: &PostgresEndpoint) -> Result<Self> {
-        Self::start_with_reset_query(server, "DISCARD ALL")
+        Self::start_with(server, "default_pool_size = 2\nserver_reset_query = DISCARD ALL")
     }
 
     /// Like [`PgBouncer::start`], but session state stays on the server connections, as it does by default.
@@ -41,10 +41,21 @@ impl PgBouncer {
     ///
     /// Same as [`PgBouncer::start`].
     pub fn start_without_reset(server: &PostgresEndpoint) -> Result<Self> {
-        Self::start_with_reset_query(server, "")
+        Self::start_with(server, "default_pool_size = 2\nserver_reset_query =")
     }
 
-    fn start_with_reset_query(server: &PostgresEndpoint, reset_query: &str) -> Result<Self> {
+    /// Like [`PgBouncer::start_without_reset`], but it accepts and ignores the startup parameter `options`, as
+    /// CloudNativePG configures it. Each pool has `pool_size` server connections.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`PgBouncer::start`].
+    pub fn start_ignoring_options(server: &PostgresEndpoint, pool_size: usize) -> Result<Self> {
+        let ignored = "ignore_startup_parameters = extra_float_digits,options";
+        Self::start_with(server, &format!("default_pool_size = {pool_size}\nserver_reset_query =\n{ignored}"))
+    }
+
+    fn start_with(server: &PostgresEndpoint, settings: &str) -> Result<Self> {
         install_dependencies(&[Need::PgBouncer])?;
         // Like PostgreSQL, PgBouncer refuses to run as root.
         let account = Account::for_server()?;
@@ -53,7 +64,7 @@ impl PgBouncer {
         write_file(&users, "\"postgres\" \"\"\n")?;
         let (daemon, port) = daemon::first_start(SERVER, "Address already in use", &log, |_| {
             let port = ports::free()?;
-            write_file(&file, &configuration(server, port, &users, reset_query))?;
+            write_file(&file, &configuration(server, port, &users, settings))?;
             if let Some(account) = &account {
                 [dir.path(), &file, &users].into_iter().try_for_each(|path| account.make_owner_of(path))?;
             }
@@ -92,7 +103,7 @@ impl Drop for PgBouncer {
     }
 }
 
-fn configuration(server: &PostgresEndpoint, port: u16, users: &Path, reset_query: &str) -> String {
+fn configuration(server: &PostgresEndpoint, port: u16, users: &Path, settings: &str) -> String {
     let (server_host, server_port, users) = (server.host(), server.port(), users.display());
     format!(
         "[databases]
@@ -106,8 +117,7 @@ auth_file = {users}
 ; Looks up other roles in the database.
 auth_user = postgres
 pool_mode = transaction
-default_pool_size = 2
-server_reset_query = {reset_query}
+{settings}
 server_reset_query_always = 1
 ; By default, clients would be rejected for 15 seconds after the server was unreachable.
 server_login_retry = 1
