@@ -10,6 +10,7 @@ mod explain;
 mod health;
 mod history;
 mod import;
+mod key_selection;
 mod problems;
 mod prune;
 mod reconcile;

@@ -40,3 +40,24 @@ fn preview_mark_and_conclude_finish_with_stale_statistics() {
     fixture.dlq(&["replay", "--cause", "row", "--yes"]).assert_success();
     assert_eq!(count(&fixture, "waiting"), "0");
 }
+
+#[test]
+fn batch_of_marked_entries_does_not_visit_every_marked_key() {
+    let mut fixture = TableFixture::new("marked_keys");
+    fixture.add(&[dead_letter(0, "a", row_error("first"))]);
+    burst(&fixture);
+    fixture.database.psql("UPDATE walpost.dead_letter SET state = 'drop'; ANALYZE walpost.dead_letter").unwrap();
+    // A session reports its counters when it ends.
+    let index_scans = |fixture: &mut TableFixture| {
+        let others = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+                      WHERE datname = current_database() AND pid <> pg_backend_pid() AND usename IS NOT NULL";
+        crate::support::rig::eventually("the sessions to end", || fixture.value(others) == "0");
+        fixture.store = store_of(&fixture.database, fixture.database.name());
+        let scans = fixture.value("SELECT idx_scan FROM pg_stat_user_tables WHERE relname = 'dead_letter'");
+        scans.parse::<usize>().unwrap()
+    };
+    let before = index_scans(&mut fixture);
+    assert_eq!(fixture.next().len(), 100);
+    let scans = index_scans(&mut fixture) - before;
+    assert!(scans < KEYS / 2, "{scans} index scans");
+}

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use walpost_testkit::checker::{Repeats, check};
 use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::destinations::{Reply, Server as _, Webhook};
+use walpost_testkit::distant::DistantBrokers;
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Kafka, shared_postgres, wait_until};
 
@@ -45,13 +46,10 @@ fn large_transaction_uses_bounded_memory() {
     verdict.assert_clean(Repeats::Forbidden);
 }
 
-#[test]
-#[ignore = "slow: needs the release binary"]
-fn backlog_of_small_transactions_stays_within_the_bound() {
-    const TRANSACTIONS: i64 = 4_000;
-    const ROWS_EACH: i64 = 50;
-    let mut rig = Rig::ready("memory_small", &["public.outbox"]);
-    use_release_binary(&mut rig);
+const TRANSACTIONS: i64 = 4_000;
+const ROWS_EACH: i64 = 50;
+
+fn insert_small_transactions(rig: &Rig) {
     rig.sql(&format!(
         "DO $$ BEGIN FOR lowest IN 1..{TRANSACTIONS} * {ROWS_EACH} BY {ROWS_EACH} LOOP
              INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq)
@@ -61,8 +59,30 @@ fn backlog_of_small_transactions_stays_within_the_bound() {
              COMMIT;
          END LOOP; END $$"
     ));
+}
+
+#[test]
+#[ignore = "slow: needs the release binary"]
+fn backlog_of_small_transactions_stays_within_the_bound() {
+    let mut rig = Rig::ready("memory_small", &["public.outbox"]);
+    use_release_binary(&mut rig);
+    insert_small_transactions(&rig);
     let bound = stated("| Small transactions, a few Kafka partitions | {} MB") * MB;
     read_in_order(&rig, TRANSACTIONS * ROWS_EACH, LIMIT, rig.start_streaming(), bound);
+}
+
+/// The relay keeps more records in flight when their acknowledgements take long.
+#[test]
+#[ignore = "slow: needs the release binary"]
+fn backlog_for_a_distant_broker_stays_within_the_bound() {
+    let kafka = DistantBrokers::start(1, &Kafka::builder()).unwrap();
+    kafka.set_round_trip(Duration::from_millis(200));
+    let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "memory_distant", &["public.outbox"]);
+    use_release_binary(&mut rig);
+    rig.configure(|config| config.kafka(&kafka.delayed_bootstrap()));
+    insert_small_transactions(&rig);
+    let bound = stated("| A slow or distant broker, a few Kafka partitions | {} MB") * MB;
+    read_in_order(&rig, TRANSACTIONS * ROWS_EACH, 2 * LIMIT, rig.start_streaming(), bound);
 }
 
 /// Checks the rows of one insert as they arrive, without keeping them.
