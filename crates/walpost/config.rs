@@ -187,7 +187,15 @@ fn parse_without(
             warnings.extend(overrides.displaced_url);
             Ok(Loaded { settings, warnings })
         }
-        _ => Err([overrides.locate(characters::explain(text, errors)), overrides.ignored].concat()),
+        _ => {
+            let mut errors = overrides.locate(characters::explain(text, errors));
+            let concerns_url = errors.iter().any(|error| error.key.starts_with("source.url"));
+            errors.extend(overrides.ignored);
+            if concerns_url {
+                errors.extend(overrides.displaced_url);
+            }
+            Err(errors)
+        }
     }
 }
 

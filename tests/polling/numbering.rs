@@ -110,6 +110,18 @@ fn numbering_writes_no_more_wal_than_a_rewrite() {
 }
 
 #[test]
+#[ignore = "slow: loads 100 MB"]
+fn large_table_gets_the_advice_to_prune_first() {
+    let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "numbering_large", &[]);
+    create_table(&rig, false);
+    rig.sql("ALTER TABLE outbox ALTER payload SET STORAGE EXTERNAL");
+    for (rows, has_advice) in [(1, false), (100, true)] {
+        rig.sql(&format!("INSERT INTO outbox (payload) SELECT repeat('x', 1000000) FROM generate_series(1, {rows})"));
+        assert_eq!(call(&rig, "init --dry-run").output.says("remove its published rows"), has_advice);
+    }
+}
+
+#[test]
 #[ignore = "slow: waits for a relay's checks"]
 fn relay_in_wal_mode_goes_on_beside_the_rewrite() {
     for is_partitioned in [false, true] {
@@ -126,7 +138,7 @@ fn relay_in_wal_mode_goes_on_beside_the_rewrite() {
         let relay = rig.start_streaming();
         rig.write(1, 10, 2);
         rig.set("source", "mode", r#""poll""#);
-        call(&rig, "init").assert_said(0, &["numbers the rows"]);
+        call(&rig, "init").assert_said(0, &["numbers the rows", "Next: follow the steps"]);
         rig.set("source", "mode", r#""wal""#);
         rig.write(11, 20, 2);
         call(&rig, "wait").assert_success();

@@ -9,6 +9,7 @@ use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::sessions::on_standby;
+use walpost_postgres::client::sql;
 use walpost_postgres::set_up::access::Access;
 use walpost_postgres::set_up::{Caller, Difference, Plan, script};
 
@@ -19,6 +20,7 @@ use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
 use crate::operations::error::SetupError;
 use crate::operations::long_reads;
+use crate::operations::reconfiguring::destination;
 use crate::operations::setting_up::polled::{Polled, refuse_errors};
 use crate::operations::setting_up::setup::{
     Preparation, create_dlq_topic, needs_repair, older_rows, refuse_foreign_code,
@@ -153,6 +155,16 @@ async fn finish(settings: &Settings) -> Result<(), SetupError> {
     }
     problems::print(&warnings, "warning", output::report_problem);
     problems::print(&notes, "note", output::report_problem);
-    output::report(Hint::new("Next: ").walpost("run"));
+    if settings.is_polling() && is_switching(context.sql().await?, settings).await? {
+        report!("Next: follow the steps in `walpost man --read polling#switching-modes`");
+    } else {
+        output::report(Hint::new("Next: ").walpost("run"));
+    }
     Ok(())
+}
+
+/// Returns whether a start would be refused until the switch from the other mode is complete.
+async fn is_switching(sql: &sql::Session, settings: &Settings) -> Result<bool, SetupError> {
+    let changes = destination::changes(sql, settings).await?;
+    Ok(changes.iter().any(|finding| finding.code == codes::MODE_CHANGE_UNCONFIRMED))
 }

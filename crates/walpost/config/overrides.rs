@@ -116,8 +116,8 @@ impl Overrides {
         let Some(url) = env.variable(DATABASE_URL).filter(|url| !url.is_empty()) else { return };
         if let Some(selector) = LIBPQ_SELECTORS.iter().find(|name| env.variable(name).is_some()) {
             let reason = format!(
-                "[database_url_ignored] {selector} is set, so walpost ignores this variable and its TLS settings; to \
-                 use it, set url = \"${{DATABASE_URL}}\" under [source]. To use libpq's variables, set url = \
+                "[database_url_ignored] {selector} is set, so walpost ignores DATABASE_URL and its TLS settings; to \
+                 use that URL, set url = \"${{DATABASE_URL}}\" under [source]. To use libpq's variables, set url = \
                  \"postgres://\""
             );
             self.displaced_url = Some(KeyFinding { key: DATABASE_URL.to_owned(), place: None, reason });

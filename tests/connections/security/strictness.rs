@@ -78,6 +78,9 @@ fn warns_only_if_a_variable_of_libpq_displaces_database_url() {
     assert!(!warns(&rig));
     rig.walpost.set_variable("PGHOST", "127.0.0.1");
     assert!(warns(&rig));
+    // It also explains an error about a part that the ignored URL has.
+    rig.walpost.set_variable("PGUSER", "");
+    rig.call(&["config", "check"]).assert_said(3, &["no user is specified", "[database_url_ignored]"]);
     set_source_url(&mut rig, &url);
     assert!(!warns(&rig));
 }

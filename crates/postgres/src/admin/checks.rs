@@ -54,8 +54,7 @@ fn server(server: &Server, found: &mut Vec<Finding>) {
     }
     found.extend(no_logical_wal(server));
     if !server.is_direct {
-        let message = "the connection goes through a pooler, which drops startup options or switches server \
-                       processes. A relay cannot prune or fill through it";
+        let message = "the connection goes through a pooler, but WAL mode needs server connections of its own";
         let remedy = "connect directly to PostgreSQL's own port, or use poll mode";
         found.push(Finding::error(codes::POOLER_DETECTED, "source.url", message, remedy));
     }

@@ -52,6 +52,7 @@ impl Protection {
     /// Returns a note if it is weak.
     #[must_use]
     pub fn note(self) -> Option<Finding> {
+        let remedy = if self == Self::IssuerVerified { "set source.sslmode = \"verify-full\"" } else { VERIFY };
         let message = match self {
             Self::Unencrypted => "the connection is not encrypted, so no certificate is verified",
             Self::Unverified => {
@@ -61,6 +62,6 @@ impl Protection {
             Self::IssuerVerified => "the issuer of the server's certificate is verified, but its host name is not",
             Self::Local | Self::ChannelBound | Self::Verified => return None,
         };
-        Some(Finding::note(codes::TLS_UNVERIFIED, "source.sslmode", message, VERIFY))
+        Some(Finding::note(codes::TLS_UNVERIFIED, "source.sslmode", message, remedy))
     }
 }

@@ -6,6 +6,7 @@
 mod context;
 mod names;
 
+use std::ffi::c_ulong;
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -14,7 +15,7 @@ use std::task::{Context, Poll};
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
-use openssl::ssl::{Ssl, SslRef};
+use openssl::ssl::{self, Ssl, SslRef};
 use openssl::x509::X509VerifyResult;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_openssl::SslStream;
@@ -71,7 +72,8 @@ pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         if files.mode.verifies() && result != X509VerifyResult::OK {
             return Err(Error::Tls { reason: format!("cannot verify the server's certificate: {result}") });
         }
-        return Err(Error::from_socket(error.into_io_error().unwrap_or_else(io::Error::other), Phase::Connecting));
+        let error = error.into_io_error().unwrap_or_else(io::Error::other);
+        return Err(Error::from_socket(as_socket_error(error), Phase::Connecting));
     }
     check_peer(inner.ssl(), host, &files)?;
     let awaits_acceptance = inner.ssl().certificate().is_some();
@@ -109,6 +111,19 @@ fn check_peer(ssl: &SslRef, host: &str, files: &Files) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns the operating system's error, if OpenSSL has wrapped it in one of its own. OpenSSL 4 does that for a write.
+fn as_socket_error(error: io::Error) -> io::Error {
+    let wrapped = error.get_ref().and_then(|inner| inner.downcast_ref::<ssl::Error>());
+    wrapped.and_then(ssl::Error::ssl_error).and_then(system_error).unwrap_or(error)
+}
+
+fn system_error(stack: &ErrorStack) -> Option<io::Error> {
+    /// `ERR_SYSTEM_FLAG`. The other bits of such a code are `errno`.
+    const SYSTEM_FLAG: c_ulong = 1 << 31;
+    let code = stack.errors().iter().map(openssl::error::Error::code).find(|code| code & SYSTEM_FLAG != 0)?;
+    i32::try_from(code & !SYSTEM_FLAG).ok().map(io::Error::from_raw_os_error)
+}
+
 #[allow(clippy::needless_pass_by_value, reason = "it is an argument of map_err")]
 fn internal(stack: ErrorStack) -> Error {
     Error::Tls { reason: openssl_reasons(&stack) }
@@ -141,7 +156,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
             return Poll::Ready(Err(error));
         }
         let mut filled = into.filled().len();
-        let result = std::task::ready!(Pin::new(&mut self.inner).poll_read(context, into));
+        let result = std::task::ready!(Pin::new(&mut self.inner).poll_read(context, into)).map_err(as_socket_error);
         let is_closed = match &result {
             Ok(()) => into.filled().len() == filled && into.remaining() > 0,
             Err(error) => matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe),
@@ -153,7 +168,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
         while into.filled().len() > filled && into.remaining() > 0 && !self.inner.get_ref().buffer().is_empty() {
             filled = into.filled().len();
             if let Poll::Ready(Err(error)) = Pin::new(&mut self.inner).poll_read(context, into) {
-                self.deferred = Some(error);
+                self.deferred = Some(as_socket_error(error));
             }
         }
         Poll::Ready(Ok(()))
@@ -162,7 +177,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let result = std::task::ready!(Pin::new(&mut self.inner).poll_write(context, bytes));
+        let result = std::task::ready!(Pin::new(&mut self.inner).poll_write(context, bytes)).map_err(as_socket_error);
         let is_first = !std::mem::replace(&mut self.has_written, true);
         Poll::Ready(match result.as_ref().map_err(io::Error::kind) {
             // In TLS 1.3 the server rejects a client certificate after the client has finished its handshake, so the
@@ -197,6 +212,15 @@ mod tests {
         for mode in [TlsMode::Prefer, TlsMode::Require, TlsMode::VerifyCa, TlsMode::VerifyFull] {
             assert!(build(&TlsSettings { mode, ..TlsSettings::default() }).is_ok(), "{mode:?}");
         }
+    }
+
+    #[test]
+    fn finds_the_error_of_the_operating_system_among_those_of_openssl() {
+        let mut builder = ssl::SslContext::builder(ssl::SslMethod::tls()).unwrap();
+        let wrapped = ssl::Error::from(builder.set_ca_file("/nonexistent/ca.pem").unwrap_err());
+        assert_eq!(as_socket_error(io::Error::other(wrapped)).kind(), io::ErrorKind::NotFound);
+        let own = ssl::Error::from(builder.set_cipher_list("none of them").unwrap_err());
+        assert_eq!(as_socket_error(io::Error::other(own)).kind(), io::ErrorKind::Other);
     }
 
     #[test]

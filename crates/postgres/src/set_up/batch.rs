@@ -132,6 +132,12 @@ impl Batch {
         matches!(self.execution, Execution::Concurrent | Execution::Locked(..))
     }
 
+    /// Returns whether the table's readers and writers must wait for a copy of all its rows.
+    #[must_use]
+    pub fn rewrites_table(&self) -> bool {
+        matches!(self.execution, Execution::Locked(_, Lock::Rewrite))
+    }
+
     /// Returns whether it may scan the table for long, while writers continue.
     #[must_use]
     pub fn may_scan(&self) -> bool {

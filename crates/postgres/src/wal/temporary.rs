@@ -46,7 +46,7 @@ impl TemporarySlot {
         original: Option<&SlotName>,
     ) -> Result<Self, Error> {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
-        session.require_own_backend("a temporary slot")?;
+        session.require_own_backend("reading the WAL")?;
         // The caller may pause between the messages of a read.
         session.set(&[("tcp_user_timeout", "0")]).await?;
         let create = match original {

@@ -34,8 +34,10 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: boo
         refuse_unsafe_table(polled, &sql, &plan).await?;
     }
     if is_dry_run {
-        if Batch::of(plan.steps.clone()).iter().any(Batch::blocks_writers) {
-            say!("{}", script::comment(&steps::describe_size(polled, &sql).await).trim_end());
+        let batches = Batch::of(plan.steps.clone());
+        if batches.iter().any(Batch::blocks_writers) {
+            let size = steps::describe_size(polled, &sql, batches.iter().any(Batch::rewrites_table)).await;
+            say!("{}", script::comment(&size).trim_end());
         }
         say!("{}", script::dry_run(&plan).trim_end());
         for finding in &plan.missing_privileges {

@@ -143,7 +143,9 @@ pub(crate) async fn note_scans(sql: &sql::Session, unindexed: &[(&TableName, &st
     for (path, names) in names_by_path {
         let what = format!("this command must scan all rows of {}", tables::summary(&names).unwrap_or_default());
         let cause = format!("no index starts with the column {path:?}");
-        output::error_problem(&output::Problem::new("note", Diagnostic::new(codes::EXPLAIN_SCANS, what).cause(cause)));
+        let hint = "if you often select by that column, create such an index concurrently";
+        let note = Diagnostic::new(codes::EXPLAIN_SCANS, what).cause(cause).hint(hint);
+        output::error_problem(&output::Problem::new("note", note));
     }
     Ok(!large.is_empty())
 }

@@ -19,7 +19,8 @@ macro_rules! needs_operator {
 
 pub(crate) use needs_operator;
 
-const CHECK_TLS: &str = "correct sslmode, sslrootcert, sslcert and sslkey in source.url, or the server's certificate";
+const CHECK_TLS: &str = "correct sslmode, sslrootcert, sslcert and sslkey under [source] or in its url, or the \
+     server's certificate. For a private CA, sslrootcert must name that CA's file";
 const USE_SCRAM: &str = "give the role a SCRAM password (SET password_encryption = 'scram-sha-256', then \
      ALTER ROLE … PASSWORD …), and use scram-sha-256 in pg_hba.conf";
 const ENABLE_BINDING: &str = "channel binding needs TLS with a certificate signed with SHA-256 or SHA-384 (not RSA-PSS \

@@ -28,6 +28,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The time between two checks for a migration that waits for a step.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The rewrite of a larger table takes seconds.
+const LARGE_TABLE_BYTES: u64 = 100_000_000;
+
 const LOCK_NOT_AVAILABLE: &str = "55P03";
 const DEADLOCK_DETECTED: &str = "40P01";
 const QUERY_CANCELED: &str = "57014";
@@ -40,13 +43,15 @@ pub(super) async fn apply(
     steps: Vec<Step>,
     extras: &Extras,
 ) -> Result<(), SetupError> {
-    let mut batches = Batch::of(steps).into_iter();
+    let batches = Batch::of(steps);
+    let rewrites = batches.iter().any(Batch::rewrites_table);
+    let mut batches = batches.into_iter();
     let mut summary = Summary::default();
     let mut deadline = Instant::now() + WAIT_LIMIT;
     let mut has_printed_size = false;
     while let Some(batch) = batches.next() {
         if batch.blocks_writers() && !has_printed_size {
-            report!("{}", describe_size(polled, sql).await);
+            report!("{}", describe_size(polled, sql, rewrites).await);
             has_printed_size = true;
         }
         summary.print(&batch.steps);
@@ -62,9 +67,14 @@ pub(super) async fn apply(
 }
 
 /// Says how large the table is, which decides how long a rewrite blocks its writers.
-pub(super) async fn describe_size(polled: Polled<'_>, sql: &sql::Session) -> String {
+pub(super) async fn describe_size(polled: Polled<'_>, sql: &sql::Session, rewrites: bool) -> String {
     let table = &polled.outbox.table;
     match table_costs::total_bytes(sql, table).await {
+        Ok(bytes) if rewrites && bytes > LARGE_TABLE_BYTES => format!(
+            "The table {table} takes {} with its indexes, and its readers and writers will wait while it is rewritten. \
+             To shorten that wait, remove its published rows before you run init, which is safe to interrupt",
+            HumanBytes(bytes)
+        ),
         Ok(bytes) => format!("The table {table} takes {} with its indexes", HumanBytes(bytes)),
         // A hardened server can deny the function, and the step reports any other failure itself.
         Err(error) => format!("The size of the table {table} is unknown: {}", chain(&error)),

@@ -204,7 +204,7 @@ fn search_failure(error: SetupError) -> String {
         SetupError::Postgres(error) if error.is_denied() => {
             "this role may not decode the WAL, which would show the oldest waiting event".to_owned()
         }
-        error => format!("cannot decode a temporary copy of the slot: {}", CommandError::from(error)),
+        error => format!("this command cannot decode a temporary copy of the slot: {}", CommandError::from(error)),
     }
 }
 
