@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use walpost_testkit::relay::{Says as _, toml_string};
-use walpost_testkit::servers::{PgBouncer, shared_kafka, shared_postgres};
+use walpost_testkit::servers::{PgBouncer, Postgres, postgres_of, shared_kafka, shared_postgres};
 
 use super::front::{read_sized, read_tagged};
 use crate::support::events::{call, events_rig, generate_config, insert, stop};
@@ -147,5 +147,21 @@ fn config_new_chooses_poll_mode_behind_a_pooler() {
         let (file, log) = generate_config(&pooler.url(rig.database.name()));
         assert!(file.contains(r#"mode = "poll""#), "{file}");
         assert!(log.says("[poll_mode_chosen] … connection pooler"), "{log}");
+    }
+}
+
+#[test]
+#[ignore = "slow: starts its own server"]
+fn login_trigger_does_not_make_a_direct_connection_look_pooled() {
+    // Login triggers came with PostgreSQL 17.
+    let postgres = Postgres::builder().programs(&postgres_of(18).unwrap()).start().unwrap();
+    let mut rig = Rig::empty_on(postgres.endpoint(), shared_kafka(), "login_trigger");
+    rig.configure(|config| config.stdout().outbox("public.outbox", &[]));
+    rig.sql(
+        "CREATE FUNCTION on_login() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN SET search_path = app, public; END';
+         CREATE EVENT TRIGGER on_login ON login EXECUTE FUNCTION on_login()",
+    );
+    for line in ["init --with-outbox", "run --drain", "prune --older-than published --yes", "check"] {
+        call(&rig, line).assert_success();
     }
 }

@@ -1,6 +1,6 @@
 //! `init` gives the rows of an existing table their IDs in one rewrite, and in the order of their times.
 
-use walpost_testkit::relay::Says as _;
+use walpost_testkit::relay::{Says as _, toml_string};
 use walpost_testkit::servers::{Postgres, shared_kafka, shared_postgres};
 
 use crate::support::events::{call, stop};
@@ -60,6 +60,7 @@ fn rows_are_numbered_by_time_and_the_size_is_printed_first() {
         call(&rig, "init --dry-run").assert_said(0, &[size]);
         let ended = call(&rig, "init");
         ended.assert_said(0, &[size, "numbers the rows"]);
+        assert!(!format!("{}{}", ended.output, ended.log).says("[poll_id_order]"), "{ended:?}");
         assert!(ended.output.find("with its indexes") < ended.output.find("numbers the rows"), "{}", ended.output);
         assert_numbered_by_time(&rig);
         assert!(!call(&rig, "init").output.says(size));
@@ -87,6 +88,36 @@ fn writes_between_the_sort_and_the_lock_are_not_blocked_and_get_their_place() {
         assert_eq!(rig.value("SELECT count(*) FROM outbox WHERE payload IN ('new', 'backdated')"), "2");
         assert_numbered_by_time(&rig);
     }
+}
+
+#[test]
+fn restarted_sequence_is_behind_only_if_its_next_value_is_taken() {
+    let rig = Polling::ready("numbering_restart");
+    rig.write(1, 10, 1);
+    for (next, is_behind) in [(10, true), (11, false)] {
+        rig.sql(&format!("ALTER TABLE outbox ALTER id RESTART {next}"));
+        assert_eq!(call(&rig, "check").output.says("[poll_id_order]"), is_behind, "{next}");
+    }
+}
+
+#[test]
+fn rows_that_a_policy_hides_stop_the_numbering_with_a_hint() {
+    let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "numbering_policy", &[]);
+    create_table(&rig, false);
+    insert_shuffled(&rig, 100);
+    let name = rig.database.name().to_owned();
+    rig.sql(&format!(
+        "CREATE ROLE {name} LOGIN; ALTER DATABASE {name} OWNER TO {name}; ALTER TABLE outbox OWNER TO {name};
+         ALTER TABLE outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+         CREATE POLICY some_rows ON outbox USING (payload > '8')"
+    ));
+    let url = rig.database.endpoint().url_for(&name, None, &name);
+    rig.set("source", "url", &toml_string(&url));
+    call(&rig, "init").assert_said(4, &["row-level security"]);
+    assert_eq!(
+        rig.value("SELECT count(*) FROM pg_attribute WHERE attrelid = 'outbox'::regclass AND attname = 'id'"),
+        "0"
+    );
 }
 
 #[test]

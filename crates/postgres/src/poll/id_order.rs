@@ -62,12 +62,22 @@ async fn problem(session: &Session, table: &PolledTable) -> Result<Option<(Strin
     }
     if field(row, "is_readable")?
         && let Some(row) = highest_id_ahead_of(session, table, &sequence).await?
+        && !restarts_after(session, &sequence, row.number(0)?).await?
     {
         let problem = format!("the table has IDs that the sequence {sequence} has not reached");
         let remedy = alter(&format!("RESTART {}", row.number::<i64>(0)?.saturating_add(1)));
         return Ok(Some((problem, Hint::new("let the sequence fill the column, and ").append(remedy))));
     }
     Ok(None)
+}
+
+/// Returns whether the next value of a sequence is above this ID. After a `RESTART`, it has no last value to show that.
+async fn restarts_after(session: &Session, sequence: &str, id: i64) -> Result<bool, Error> {
+    match session.text_rows(&format!("SELECT true FROM {sequence} WHERE last_value > {id}")).await {
+        Ok(rows) => Ok(!rows.is_empty()),
+        Err(error) if error.is_denied() => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// The sequence is read after the snapshot is taken, so it is never behind a row that it has numbered.

@@ -63,9 +63,18 @@ pub(super) fn split(rest: &str) -> Result<Values, SettingsError> {
         // Java's URL decoder reads + as a space.
         let value = decode(&value.replace('+', " "), "parameter value")?;
         match (name, value.as_str()) {
-            ("ssl", flag) if flag.is_empty() || flag == "1" || flag.eq_ignore_ascii_case("true") => uses_tls = true,
-            ("ssl", flag) if flag == "0" || flag.eq_ignore_ascii_case("false") => {}
-            ("ssl", _) => strictness::insert(&mut values, "sslmode", Parameter { name: name.to_owned(), value }),
+            ("ssl", flag) if flag.is_empty() || flag.eq_ignore_ascii_case("true") => uses_tls = true,
+            // pgjdbc takes any other value for false, but some of them ask other drivers for TLS.
+            ("ssl", value) => {
+                let mode = drivers::ssl_mode(value);
+                if strictness::is_ssl_mode(mode) && mode != "disable" {
+                    strictness::insert(
+                        &mut values,
+                        "sslmode",
+                        Parameter { name: name.to_owned(), value: mode.to_owned() },
+                    );
+                }
+            }
             ("sslfactory", "org.postgresql.ssl.NonValidatingFactory") => verifies = false,
             ("sslfactory", "org.postgresql.ssl.LibPQFactory" | "org.postgresql.ssl.DefaultJavaSSLFactory")
             | ("targetServerType", "master" | "preferPrimary" | "preferSecondary" | "preferSlave")

@@ -75,7 +75,7 @@ impl Session {
 /// the difference. That view takes milliseconds to read, so it is skipped if the backend itself has answered the login.
 fn has_startup_options(announced_pid: Option<i32>) -> String {
     format!(
-        "CASE WHEN pg_catalog.pg_backend_pid() = {} THEN pg_catalog.current_setting('search_path') = 'pg_catalog'
+        "CASE WHEN pg_catalog.pg_backend_pid() = {} AND pg_catalog.current_setting('search_path') = 'pg_catalog' THEN true
               ELSE EXISTS (SELECT FROM pg_catalog.pg_settings WHERE name = 'jit' AND source = 'client') END",
         announced_pid.unwrap_or(0)
     )
@@ -85,13 +85,15 @@ fn has_startup_options(announced_pid: Option<i32>) -> String {
 ///
 /// `idle_session_timeout` would end an idle session, and `default_transaction_read_only` would block all writes. Creating
 /// a slot waits for the locks of running transactions, and only `statement_timeout` should limit that. The stores'
-/// upserts rely on READ COMMITTED. Older servers lack some of the settings.
+/// upserts rely on READ COMMITTED. A login trigger can have changed `search_path`. Older servers lack some of the
+/// settings.
 fn undo_defaults(condition: &str, further_settings: &str) -> String {
     format!(
         "SELECT pg_catalog.set_config(name, value, false)
          FROM (VALUES ('transaction_timeout', '0'), ('idle_session_timeout', '0'), ('lock_timeout', '0'),
                       ('idle_in_transaction_session_timeout', '0'), ('default_transaction_read_only', 'off'),
-                      ('default_transaction_isolation', 'read committed'){further_settings}) AS setting (name, value)
+                      ('default_transaction_isolation', 'read committed'), ('search_path', 'pg_catalog')
+                      {further_settings}) AS setting (name, value)
          WHERE (SELECT {condition}) AND pg_catalog.current_setting(name, true) IS NOT NULL"
     )
 }

@@ -51,6 +51,10 @@ fn strictest_tls_parameter_wins_in_any_order() {
         (["sslmode=prefer", "sslnegotiation=direct"], TlsMode::Require),
         (["sslmode=verify-full", "requiressl=1"], TlsMode::VerifyFull),
         (["sslmode=require", "ssl=false"], TlsMode::Require),
+        (["sslmode=require", "ssl=off"], TlsMode::Require),
+        (["sslmode=verify-ca", "ssl=yes"], TlsMode::VerifyCa),
+        (["sslmode=require", "sslmode="], TlsMode::Require),
+        (["application_name=a", "ssl=1"], TlsMode::Require),
     ] {
         let [first, second] = parameters;
         for start in ["postgres://h/d?user=u", "jdbc:postgresql://h/d?user=u"] {
@@ -61,6 +65,7 @@ fn strictest_tls_parameter_wins_in_any_order() {
     }
     assert_eq!(settings("user=u sslmode=verify-ca sslmode=prefer").tls().mode, TlsMode::VerifyCa);
     assert_eq!(settings("jdbc:postgresql://h/d?user=u&ssl=true&ssl=false").tls().mode, TlsMode::VerifyFull);
+    assert_eq!(settings("jdbc:postgresql://h/d?user=u&ssl=off").tls().mode, TlsMode::Prefer);
     let binding = settings("postgres://u@h/d?channel_binding=require&channel_binding=disable").tls().channel_binding;
     assert_eq!(binding, crate::client::connection::ChannelBinding::Require);
     assert!(read("postgres://u@h/d?sslmode=verify_full&sslmode=require", |_| None).is_err());

@@ -36,7 +36,10 @@ BEGIN
     LOOP
         FETCH numbers INTO listed_leaf, listed_place, number;
         IF listed_place = place AND listed_leaf = leaf THEN RETURN number; END IF;
-        IF NOT FOUND THEN RAISE 'walpost has no number for the row % of %', place, leaf::regclass; END IF;
+        IF NOT FOUND THEN
+            RAISE 'cannot number the row % of %, because this role does not see it', place, leaf::regclass
+                USING HINT = 'Run init as a role that bypasses row-level security.';
+        END IF;
     END LOOP;
 END";
 
@@ -171,7 +174,7 @@ impl TablePlanner<'_> {
             self.rewrite(time, &scratch, clauses),
             self.fill_from_sequence(),
             format!(
-                "SELECT setval({}, current_setting('walpost.last_number')::int8 + count(*) + 1, false) FROM {late}",
+                "SELECT setval({}, greatest(current_setting('walpost.last_number')::int8 + count(*), 1)) FROM {late}",
                 self.sequence_of_id()
             ),
             format!("DROP FUNCTION {function}(refcursor, oid, tid); DROP TABLE {early}, {late}"),
@@ -200,8 +203,8 @@ impl TablePlanner<'_> {
         let [start, middle, end] = parts.map(|part| quote_literal(&part));
         // The boundary is the earliest time of a row that the first sort may not have seen.
         let body = format!(
-            "SELECT coalesce(min(o.{time}) FILTER (WHERE age(o.xmin) <= walpost_age), 'infinity') AS time
-INTO walpost_boundary FROM {rows} AS o;
+            "SELECT coalesce(min(o.{time}), 'infinity') AS time INTO walpost_boundary FROM {rows} AS o
+WHERE age(o.xmin) <= (SELECT age(current_setting('walpost.oldest_running')::xid));
 INSERT INTO {late} {late_rows};
 OPEN walpost_early NO SCROLL FOR SELECT * FROM {early};
 OPEN walpost_late NO SCROLL FOR SELECT * FROM {late};
@@ -211,8 +214,7 @@ EXECUTE {start} || quote_literal(walpost_boundary.time)
 CLOSE walpost_early;
 CLOSE walpost_late"
         );
-        let variables = "walpost_age integer := age(current_setting('walpost.oldest_running')::xid);
-walpost_boundary record;
+        let variables = "walpost_boundary record;
 walpost_early refcursor := 'walpost_early';
 walpost_late refcursor := 'walpost_late';";
         do_block(variables, &body)
