@@ -127,7 +127,10 @@ fn page_data(relay: &Relay) -> String {
     eventually("the first samples", || {
         body = relay.get("/status.json", LIMIT).unwrap().body;
         let data: Value = body.parse().unwrap();
-        data["history"][0].is_object() && data["details"]["topics"][0].is_object()
+        let details = &data["details"];
+        data["history"][0].is_object()
+            && details["topics"][0].is_object()
+            && details["failed_rows"]["rows"][0].is_object()
     });
     body
 }

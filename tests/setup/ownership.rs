@@ -310,6 +310,22 @@ fn an_administrator_runs_no_code_of_a_polled_table() {
 }
 
 #[test]
+fn the_numbering_fires_no_trigger_and_calls_no_function_of_a_similar_name() {
+    let server = Server::new("poll", &["public.outbox"]);
+    server.sql("app", SPY);
+    server.sql(
+        "app",
+        "CREATE TABLE outbox (aggregate_type text, aggregate_id text, event_type text, payload jsonb,
+                              occurred_at timestamptz);
+         INSERT INTO outbox VALUES ('order', '1', 'T', '7', now());
+         CREATE TRIGGER spy BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION spy();
+         CREATE FUNCTION outbox_walpost_number(text, oid, tid) RETURNS int8 LANGUAGE sql AS 'SELECT public.note()::int'",
+    );
+    server.call("postgres", "init").assert_said(0, &["numbers the rows"]);
+    assert_eq!(server.sql("app", "SELECT count(*) FROM runs"), ["0"]);
+}
+
+#[test]
 fn a_replaced_partition_function_does_not_run_as_the_administrator() {
     let mut server = Server::new("wal", &["public.outbox"]);
     server.must("postgres", "init --with-outbox --partitioned");

@@ -13,7 +13,6 @@ use crate::catalog_sql::{for_each_table, partition_tree};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::client::sql::{Session, field};
-use crate::poll::sql::with_partitions;
 
 /// A smaller table gains too little. The size includes the indexes.
 const MIN_BYTES: i64 = 10 << 20;
@@ -54,11 +53,9 @@ pub async fn slow_to_scan<'a>(session: &Session, tables: &[&'a TableName]) -> Re
 
 /// Returns the bytes of a table with its partitions and indexes.
 pub async fn total_bytes(session: &Session, table: &TableName) -> Result<u64, Error> {
-    let query = format!(
-        "SELECT coalesce(sum(pg_total_relation_size(oid)), 0)::int8 FROM ({}) AS tables",
-        with_partitions(table)
-    );
-    Ok(session.query_value::<i64>(&query, &[]).await?.unsigned_abs())
+    let tree = partition_tree("to_regclass($1::text)::oid");
+    let query = format!("SELECT coalesce(sum(pg_total_relation_size(relid)), 0)::int8 FROM ({tree}) AS tree");
+    Ok(session.query_value::<i64>(&query, &[&quote_table(table)]).await?.unsigned_abs())
 }
 
 /// Returns a note for each random ID, and for a time column without an index.

@@ -18,6 +18,7 @@ use walpost_core::table::TableName;
 
 use super::TablePlanner;
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
+use crate::set_up::access::foreign_code::{ForeignCode, Part};
 use crate::set_up::polled_table::name_with;
 
 /// The first version in which partitions share the identity column of their table.
@@ -76,9 +77,20 @@ impl TablePlanner<'_> {
             && self.shape.heirs.is_empty()
             && let Some(time) = self.time_to_number_by()
         {
+            self.refuse_foreign_code();
             return Some(self.by_time(&time, clauses));
         }
         if self.supports_identity() { None } else { Some(self.serial(clauses)) }
+    }
+
+    /// The sorts apply the table's policies with this role's privileges, and their planner can call the functions of its
+    /// indexes and constraints.
+    fn refuse_foreign_code(&mut self) {
+        let can_run = |code: &&ForeignCode| !matches!(code.part, Part::Default | Part::Trigger);
+        let Some(code) = self.facts.foreign_code.iter().find(can_run) else { return };
+        let message = format!("numbering the rows would run {code} with this role's privileges");
+        let remedy = "run this command with the URL of the table's owner in WALPOST_SOURCE__URL";
+        self.refuse(codes::FOREIGN_CODE, &message, remedy);
     }
 
     /// Returns whether an identity column would also fill the rows that are inserted straight into a partition.
@@ -192,11 +204,13 @@ impl TablePlanner<'_> {
         let id = quote_identifier(&self.options.columns.id);
         let rows = self.rows();
         let late_rows = self.numbered_rows(time, &format!("(o.{time} < walpost_boundary.time) IS NOT TRUE"));
-        // `ALTER TABLE` takes no variables, so they are put between these parts as literals.
+        // `ALTER TABLE` takes no variables, so they are put between these parts as literals. The casts keep another
+        // role's function of the same name from being a better match.
         let parts = [
             format!("ALTER TABLE {table} ALTER COLUMN {id} TYPE bigint USING CASE WHEN {time} < "),
             format!(
-                " THEN {function}('walpost_early', tableoid, ctid) ELSE {function}('walpost_late', tableoid, ctid) + "
+                " THEN {function}('walpost_early'::refcursor, tableoid, ctid)
+        ELSE {function}('walpost_late'::refcursor, tableoid, ctid) + "
             ),
             format!(" END,\n    ALTER COLUMN {id} SET NOT NULL{clauses}"),
         ];
