@@ -158,7 +158,8 @@ fn login_trigger_does_not_make_a_direct_connection_look_pooled() {
     let mut rig = Rig::empty_on(postgres.endpoint(), shared_kafka(), "login_trigger");
     rig.configure(|config| config.stdout().outbox("public.outbox", &[]));
     rig.sql(
-        "CREATE FUNCTION on_login() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN SET search_path = app, public; END';
+        "CREATE FUNCTION on_login() RETURNS event_trigger LANGUAGE plpgsql
+             AS 'BEGIN SET search_path = app, public; END';
          CREATE EVENT TRIGGER on_login ON login EXECUTE FUNCTION on_login()",
     );
     for line in ["init --with-outbox", "run --drain", "prune --older-than published --yes", "check"] {

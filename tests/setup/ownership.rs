@@ -319,7 +319,8 @@ fn the_numbering_fires_no_trigger_and_calls_no_function_of_a_similar_name() {
                               occurred_at timestamptz);
          INSERT INTO outbox VALUES ('order', '1', 'T', '7', now());
          CREATE TRIGGER spy BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION spy();
-         CREATE FUNCTION outbox_walpost_number(text, oid, tid) RETURNS int8 LANGUAGE sql AS 'SELECT public.note()::int'",
+         CREATE FUNCTION outbox_walpost_number(text, oid, tid) RETURNS int8 LANGUAGE sql
+             AS 'SELECT public.note()::int'",
     );
     server.call("postgres", "init").assert_said(0, &["numbers the rows"]);
     assert_eq!(server.sql("app", "SELECT count(*) FROM runs"), ["0"]);

@@ -29,8 +29,8 @@
 //! - **Send each transaction as one simple query, and behind a pooler with its settings.** A pooler may switch
 //!   connections, and a frozen client holds no lock.
 //! - **Keep plans with `PREPARE`, not in functions.** It needs no setup, and follows the configuration.
-//! - **Scan the table only a few times in one statement.** The server plans each scan for each partition, and needs about
-//!   75 kB for that until the statement is planned. A backend that keeps the plan seldom returns that memory.
+//! - **Scan the table only a few times in one statement.** The server plans each scan for each partition, and needs
+//!   about 75 kB for that until the statement is planned. A backend that keeps the plan seldom returns that memory.
 //! - **Index the time with a B-tree, although that slows each mark.** A BRIN range keeps the times of pruned rows, so
 //!   it soon matches every page.
 //! - **Read a bucket again while a slow key is unanswered, and leave out that key's rows.** The other keys go on, and

@@ -55,8 +55,8 @@ const DELETE_DOES_NOT_WITHDRAW: &str =
 const WHAT_A_BACKFILL_PROVES: &str =
     "the backfill may send it, but older rows count as published only after a complete backfill without `where`";
 
-/// The most rows of a key that are kept before their states are known, unless all are printed. If there are more, they are
-/// read again afterwards.
+/// The most rows of a key that are kept before their states are known, unless all are printed. If there are more, they
+/// are read again afterwards.
 const MAX_KEPT_ROWS: usize = 1000;
 
 /// The most tables whose last prune is reported separately.

@@ -66,7 +66,8 @@ section! {
     PASSFILE_IGNORED = "passfile_ignored" (Lasting): "The libpq password file is ignored.";
     LIBPQ_VARIABLE_IGNORED = "libpq_variable_ignored" (Lasting): "A libpq environment variable is ignored.";
     DATABASE_URL_IGNORED = "database_url_ignored" (Lasting):
-        "`PGHOST`, `PGDATABASE` or `PGSERVICE` is set, so `DATABASE_URL` and its `sslmode` do not apply. Set `source.url`.";
+        "`PGHOST`, `PGDATABASE` or `PGSERVICE` is set, so `DATABASE_URL` and its `sslmode` do not apply. Set \
+         `source.url`.";
     LIBRARY_ENGINE_WEAKER = "library_engine_weaker" (Lasting):
         "`source.engine = \"library\"` does not apply a security setting. Use `\"native\"`.";
     STREAMING_SUSPENDED = "streaming_suspended" (Lasting):

@@ -215,7 +215,8 @@ pub(super) fn totals() -> String {
 /// The query skips through the index from one queue with a mark to the next, so a long queue costs no more than a short
 /// one, and a queue without marks costs nothing. It stops after [`MAX_MARKED_HEADS`] queues that have work. From each
 /// queue whose head is marked, it takes the entries up to the first unmarked one. The queues and the deferred entries
-/// share the limit equally, because the next poll waits for the slowest queue. A drop need not wait for a deferred head.
+/// share the limit equally, because the next poll waits for the slowest queue. A drop need not wait for a deferred
+/// head.
 pub(super) fn marked(blocking: Blocking) -> String {
     let is_queued = blocking.is_queued();
     let head = blocking.head_of("marked_queues.queue");

@@ -32,8 +32,8 @@ impl Arrivals {
         Ok(arrivals)
     }
 
-    /// Makes a query select only the events up to the newest that has arrived. Among them can be a row that has committed
-    /// since, so pass the IDs of the result to [`Self::pass_over`].
+    /// Makes a query select only the events up to the newest that has arrived. Among them can be a row that has
+    /// committed since, so pass the IDs of the result to [`Self::pass_over`].
     pub fn restrict(&self, query: &mut RowQuery) {
         let has_arrived = match self.seen.last() {
             Some(newest) => format!("{} <= {newest}", self.sql.columns.id),

@@ -104,7 +104,8 @@ impl SharedSettings {
             "WITH other AS ({}), joined AS (
                  INSERT INTO walpost.poller (outbox, instance, expires_at, settings)
                  SELECT {outbox}, {me}, {expiry}, ours
-                 FROM jsonb_build_object('version', {VERSION}, 'table_oid', {}::int8, 'shared', {}, 'profile', {}::jsonb)
+                 FROM jsonb_build_object('version', {VERSION}, 'table_oid', {}::int8,
+                                         'shared', {}, 'profile', {}::jsonb)
                      AS ours
                  WHERE NOT EXISTS (TABLE other) AND NOT EXISTS (
                      SELECT FROM walpost.poller

@@ -112,8 +112,8 @@ impl PolledTable {
         Update { statement, selection, change }
     }
 
-    /// Adds the age of the ready rows. It counts the blocking rows only once no more are released, because each sweep of
-    /// a long queue would otherwise read all of it.
+    /// Adds the age of the ready rows. It counts the blocking rows only once no more are released, because each sweep
+    /// of a long queue would otherwise read all of it.
     async fn with_counts(&self, session: &Session, sweep: Sweep) -> Result<Sweep, Error> {
         let sql @ Sql { table, may_block, is_parked, is_timed, is_dead, .. } = &self.sql;
         let time = self.time.as_ref().map_or("NULL::timestamptz".to_owned(), TimeColumn::instant);

@@ -155,8 +155,8 @@ impl RowQuery {
         Writers::of(session, &self.table, &self.table.source_where(self.conditions.clone())).await
     }
 
-    /// Selects only the rows in which a column, or a path into one, has one of these texts. Returns whether an index finds
-    /// them.
+    /// Selects only the rows in which a column, or a path into one, has one of these texts. Returns whether an index
+    /// finds them.
     pub async fn restrict_to_values(&mut self, session: &Session, path: &str, values: &[&str]) -> Result<bool, Error> {
         const COLUMN: &str = "
             SELECT format_type(atttypid, NULL) AS type_name, EXISTS (

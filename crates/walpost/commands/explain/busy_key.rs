@@ -13,7 +13,7 @@ const OLDEST_UNPUBLISHED: usize = 5;
 pub(super) struct Omitted(BTreeMap<Name, u64>);
 
 impl Omitted {
-    /// Returns a sentence about them, if there are any.
+    /// Returns a note about them, if there are any.
     pub(super) fn note(&self) -> Option<String> {
         if self.0.is_empty() {
             return None;

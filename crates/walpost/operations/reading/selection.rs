@@ -60,8 +60,8 @@ impl Selection {
         Ok(narrowed.into())
     }
 
-    /// Narrows a query to the selected IDs and keys in a way that an index can answer, which the router's filters cannot.
-    /// Returns the path of a column if the server must scan the table nevertheless.
+    /// Narrows a query to the selected IDs and keys in a way that an index can answer, which the router's filters
+    /// cannot. Returns the path of a column if the server must scan the table nevertheless.
     pub(crate) async fn restrict(
         &self,
         sql: &sql::Session,

@@ -88,7 +88,8 @@ pub(super) fn split(rest: &str) -> Result<Values, SettingsError> {
         }
     }
     if uses_tls {
-        // Unlike libpq, pgjdbc verifies the certificate and the host name under ssl=true, unless `sslmode` is given too.
+        // Unlike libpq, pgjdbc verifies the certificate and the host name under ssl=true, unless `sslmode` is given
+        // too.
         let value = if verifies && !values.contains_key("sslmode") { "verify-full" } else { "require" }.to_owned();
         strictness::insert(&mut values, "sslmode", Parameter { name: "ssl".to_owned(), value });
     }

@@ -1,8 +1,8 @@
 //! Finds out whether a session has its backend to itself, before it changes anything there.
 //!
-//! A pooler in transaction mode lends one backend to many clients, so a session's settings and locks would stay with the
-//! application's next transaction. Such a pooler cannot start a backend with one client's start-up options. A backend
-//! that has walpost's options is therefore walpost's own. Any other may be shared, and its session becomes
+//! A pooler in transaction mode lends one backend to many clients, so a session's settings and locks would stay with
+//! the application's next transaction. Such a pooler cannot start a backend with one client's start-up options. A
+//! backend that has walpost's options is therefore walpost's own. Any other may be shared, and its session becomes
 //! [stateless](super::pooled).
 
 use tokio_postgres::SimpleQueryMessage;
@@ -71,11 +71,13 @@ impl Session {
 
 /// Returns the condition that the backend was started with walpost's options.
 ///
-/// A pooler can imitate an option with `SET`, and a role can have the same value as its default. Only `pg_settings` shows
-/// the difference. That view takes milliseconds to read, so it is skipped if the backend itself has answered the login.
+/// A pooler can imitate an option with `SET`, and a role can have the same value as its default. Only `pg_settings`
+/// shows the difference. That view takes milliseconds to read, so it is skipped if the backend itself has answered the
+/// login.
 fn has_startup_options(announced_pid: Option<i32>) -> String {
     format!(
-        "CASE WHEN pg_catalog.pg_backend_pid() = {} AND pg_catalog.current_setting('search_path') = 'pg_catalog' THEN true
+        "CASE WHEN pg_catalog.pg_backend_pid() = {} AND pg_catalog.current_setting('search_path') = 'pg_catalog'
+              THEN true
               ELSE EXISTS (SELECT FROM pg_catalog.pg_settings WHERE name = 'jit' AND source = 'client') END",
         announced_pid.unwrap_or(0)
     )
@@ -83,10 +85,10 @@ fn has_startup_options(announced_pid: Option<i32>) -> String {
 
 /// Returns a statement that has a row for each setting that it has changed, and none unless the condition is true.
 ///
-/// `idle_session_timeout` would end an idle session, and `default_transaction_read_only` would block all writes. Creating
-/// a slot waits for the locks of running transactions, and only `statement_timeout` should limit that. The stores'
-/// upserts rely on READ COMMITTED. A login trigger can have changed `search_path`. Older servers lack some of the
-/// settings.
+/// `idle_session_timeout` would end an idle session, and `default_transaction_read_only` would block all writes.
+/// Creating a slot waits for the locks of running transactions, and only `statement_timeout` should limit that. The
+/// stores' upserts rely on READ COMMITTED. A login trigger can have changed `search_path`. Older servers lack some of
+/// the settings.
 fn undo_defaults(condition: &str, further_settings: &str) -> String {
     format!(
         "SELECT pg_catalog.set_config(name, value, false)

@@ -12,8 +12,8 @@ use crate::client::identifier::quote_literal;
 pub(super) type Repeated = BTreeMap<&'static str, String>;
 
 impl Session {
-    /// Gives settings these values for all later statements. Use it instead of `SET`, which would change the sessions of
-    /// a pooler's other clients.
+    /// Gives settings these values for all later statements. Use it instead of `SET`, which would change the sessions
+    /// of a pooler's other clients.
     pub(crate) async fn set(&self, settings: &[(&'static str, &str)]) -> Result<(), Error> {
         let mut statements = String::new();
         for &(name, value) in settings {
@@ -40,7 +40,8 @@ impl Session {
         self.set(&[("synchronous_commit", "on")]).await
     }
 
-    /// Makes each transaction of a stateless session start with a function call. It replaces an earlier one of that name.
+    /// Makes each transaction of a stateless session start with a function call. It replaces an earlier one of that
+    /// name.
     pub(crate) fn repeat(&self, name: &'static str, call: String) {
         self.repeated().insert(name, call);
     }

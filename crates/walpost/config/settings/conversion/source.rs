@@ -104,7 +104,8 @@ impl Conversion<'_> {
         }
     }
 
-    /// Rejects parameters that are set both by a key and in the URL. Of two values for `sslmode`, the stricter one wins.
+    /// Rejects parameters that are set both by a key and in the URL. Of two values for `sslmode`, the stricter one
+    /// wins.
     fn reject_url_conflicts(&mut self, source: &raw::Source) {
         let Some(url) = &source.url.value else { return };
         let timeout = &source.connect_timeout_ms;

@@ -7,10 +7,11 @@
 //!
 //! - **Fill the column while PostgreSQL rewrites the table.** An `UPDATE` would insert each row into each index, and
 //!   double the table.
-//! - **Sort the rows before the lock.** Under the lock, only the rows from the earliest time that has been written since
-//!   are sorted again. Those are usually the last few seconds' worth.
-//! - **Hand the numbers out through cursors.** A rewrite reads the rows in physical order, so two scratch tables list them
-//!   in that order. A lookup for each row would take three times as long, and an array would need memory for all rows.
+//! - **Sort the rows before the lock.** Under the lock, only the rows from the earliest time that has been written
+//!   since are sorted again. Those are usually the last few seconds' worth.
+//! - **Hand the numbers out through cursors.** A rewrite reads the rows in physical order, so two scratch tables list
+//!   them in that order. A lookup for each row would take three times as long, and an array would need memory for all
+//!   rows.
 
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
@@ -83,8 +84,8 @@ impl TablePlanner<'_> {
         if self.supports_identity() { None } else { Some(self.serial(clauses)) }
     }
 
-    /// The sorts apply the table's policies with this role's privileges, and their planner can call the functions of its
-    /// indexes and constraints.
+    /// The sorts apply the table's policies with this role's privileges, and their planner can call the functions of
+    /// its indexes and constraints.
     fn refuse_foreign_code(&mut self) {
         let can_run = |code: &&ForeignCode| !matches!(code.part, Part::Default | Part::Trigger);
         let Some(code) = self.facts.foreign_code.iter().find(can_run) else { return };
