@@ -5,6 +5,7 @@
 
 mod context;
 mod names;
+mod socket;
 
 use std::ffi::c_ulong;
 use std::io;
@@ -22,6 +23,7 @@ use tokio_openssl::SslStream;
 
 use walpost_core::codes;
 
+use self::socket::{Socket, is_close};
 use crate::client::connection::tls_options::{Files, Roots};
 use crate::client::connection::{ConnectionSettings, TlsMode};
 use crate::client::error::libraries::openssl_reasons;
@@ -40,10 +42,9 @@ pub(crate) struct CertificateHash(pub(crate) Vec<u8>);
 
 /// An encrypted connection.
 pub(crate) struct Stream<S> {
-    inner: SslStream<BufReader<S>>,
+    inner: SslStream<BufReader<Socket<S>>>,
     /// An error that followed data in the same read. The next read returns it.
     deferred: Option<io::Error>,
-    has_written: bool,
     /// Whether the client has a certificate, and the server has sent nothing since the handshake.
     awaits_acceptance: bool,
 }
@@ -66,6 +67,7 @@ pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     if !settings.tls_options.omits_server_name && host.parse::<IpAddr>().is_err() && !host.contains(['\0', '%']) {
         ssl.set_hostname(host.trim_end_matches('.')).map_err(internal)?;
     }
+    let socket = Socket { inner: socket, ignores_close: false };
     let mut inner = SslStream::new(ssl, BufReader::with_capacity(READ_BUFFER_BYTES, socket)).map_err(internal)?;
     if let Err(error) = Pin::new(&mut inner).connect().await {
         let result = inner.ssl().verify_result();
@@ -77,7 +79,8 @@ pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     }
     check_peer(inner.ssl(), host, &files)?;
     let awaits_acceptance = inner.ssl().certificate().is_some();
-    Ok(Stream { inner, deferred: None, has_written: false, awaits_acceptance })
+    inner.get_mut().get_mut().ignores_close = true;
+    Ok(Stream { inner, deferred: None, awaits_acceptance })
 }
 
 impl TlsMode {
@@ -159,7 +162,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
         let result = std::task::ready!(Pin::new(&mut self.inner).poll_read(context, into)).map_err(as_socket_error);
         let is_closed = match &result {
             Ok(()) => into.filled().len() == filled && into.remaining() > 0,
-            Err(error) => matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe),
+            Err(error) => is_close(error),
         };
         if std::mem::take(&mut self.awaits_acceptance) && is_closed {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, CLOSED_AFTER_HANDSHAKE)));
@@ -178,13 +181,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let result = std::task::ready!(Pin::new(&mut self.inner).poll_write(context, bytes)).map_err(as_socket_error);
-        let is_first = !std::mem::replace(&mut self.has_written, true);
-        Poll::Ready(match result.as_ref().map_err(io::Error::kind) {
-            // In TLS 1.3 the server rejects a client certificate after the client has finished its handshake, so the
-            // startup message can meet a closed socket. The read that follows reports the server's alert, or the close.
-            Err(io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) if is_first => Ok(bytes.len()),
-            _ => result,
-        })
+        self.inner.get_mut().get_mut().ignores_close = false;
+        Poll::Ready(result)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
