@@ -24,7 +24,7 @@ use std::time::Duration;
 pub(crate) use context::{Context, Position};
 use futures_util::future::join_all;
 pub(crate) use rows::shared_ids;
-pub(crate) use setup::{exposed_dead_letters, exposed_outboxes, marker_indexes};
+pub(crate) use setup::{exposed_dead_letters, exposed_outboxes, failing_dumps, functions_of_relay, marker_indexes};
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Severity;
@@ -172,6 +172,9 @@ list! {
     setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start];
     setup::exposed_outboxes: Database, Setup, [Check, Status, Start];
     setup::foreign_code: Database, Role, [Check, Status, Start];
+    setup::functions_of_relay: Database, Advice, [Check, Start];
+    setup::failing_dumps: Database, Advice, [Check];
+    setup::closed_schema: Wal, Role, [Check, Status, Start];
     setup::marker_indexes: Database, Setup, [Check, Status, Relay];
     records::changes: Database, Setup, [Check, Status];
     records::active_instance: Wal, Setup, [Check, Status, Wait];
@@ -187,6 +190,7 @@ list! {
     rows::updates: Wal, Setup, [Check, Status, Drain, Relay];
     rows::asynchronous_writers: Database, Advice, [Check, Start];
     rows::costs: Database, Advice, [Check];
+    rows::never_cleaned: Database, Advice, [Check];
     servers::http_address: Host, Setup, [Check];
     servers::constant_headers: Host, Setup, [Check];
     servers::broker_login: Broker, Setup, [Takeover];
@@ -365,6 +369,9 @@ mod tests {
             "rows::deletes",
             "rows::asynchronous_writers",
             "rows::costs",
+            "rows::never_cleaned",
+            "setup::functions_of_relay",
+            "setup::failing_dumps",
             "rows::deferral_order",
         ];
         for check in LIST.iter().filter(|check| check.users.contains(&User::Check)) {

@@ -32,11 +32,12 @@ struct Recipe<'a> {
 fn shell_of(example: &Example, shop: &Ordinary) -> Shell {
     let mut shell = Shell::new();
     shell.before(&format!(
-        "walpost=$(command -v walpost); {}; cd '{}'; PATH=${{walpost%/*}}:.venv/bin:bin:$PATH
+        "walpost=$(command -v walpost); {}; cd '{}'; PATH=${{walpost%/*}}:.venv/bin:bin:'{}':$PATH
          export WALPOST_CONFIG={}/walpost.toml DATABASE_URL={} DJANGO_SETTINGS_MODULE=shop.settings
          export JDBC_URL='jdbc:postgresql://127.0.0.1:{}/shop?user=shop_owner&password={}'",
         example.export(),
         example.directory().display(),
+        shop.postgres.programs().display(),
         shop.walpost.folder().display(),
         shop.url(Role::Owner),
         shop.postgres.endpoint().port(),
@@ -114,6 +115,54 @@ fn prisma_after_the_long_form_in_knex() {
     assert_recipe_works(Library::Node, &recipe);
 }
 
+/// The writer starts with `synchronize: true`.
+#[test]
+#[ignore = "slow: installs the tools"]
+fn typeorm() {
+    let typeorm = |command: &str| format!("npx typeorm migration:{command} -d dist/typeorm/data-source.js");
+    let recipe = Recipe {
+        up: &typeorm("run"),
+        down: Some(&typeorm("revert")),
+        write: &format!("{}; node dist/typeorm/writer.js", typeorm("generate changes --check")),
+        ..Recipe::default()
+    };
+    assert_recipe_works(Library::Node, &recipe);
+}
+
+/// Returns the commands that let a colleague's empty database replace the one that a relay has used.
+fn start_afresh(load: &str) -> String {
+    let page = read(PAGE);
+    let set_up = blocks(section(&page, "Rails"), "shell")[0];
+    format!(
+        "walpost remove --yes
+         psql $DATABASE_URL -c 'DROP SCHEMA walpost, public CASCADE; CREATE SCHEMA public'
+         psql $DATABASE_URL -c 'DROP PUBLICATION IF EXISTS walpost'
+         {load}
+         psql $DATABASE_URL -c 'INSERT INTO orders VALUES (0, 0), (1, 0)'
+         {set_up}"
+    )
+}
+
+#[test]
+#[ignore = "slow: installs the framework"]
+fn active_record_with_schema_rb() {
+    let page = read(PAGE);
+    let set_up = blocks(section(&page, "Rails"), "shell")[0];
+    let up = format!("ruby shop.rb migrate\n{set_up}\nruby shop.rb dump\n{}", start_afresh("ruby shop.rb load"));
+    assert_recipe_works(Library::Rails, &Recipe { up: &up, write: "ruby shop.rb write", ..Recipe::default() });
+}
+
+#[test]
+#[ignore = "slow: installs the framework"]
+fn active_record_with_structure_sql() {
+    let up = format!(
+        "psql $DATABASE_URL -v ON_ERROR_STOP=1 -f outbox.up.sql; walpost init
+         pg_dump --schema-only --no-privileges --no-owner -f structure.sql $DATABASE_URL\n{}",
+        start_afresh("psql $DATABASE_URL -v ON_ERROR_STOP=1 -f structure.sql")
+    );
+    assert_recipe_works(Library::Rails, &Recipe { up: &up, write: "ruby shop.rb write", ..Recipe::default() });
+}
+
 #[test]
 #[ignore = "slow: builds the tools"]
 fn goose_pgx_and_kafka_go() {
@@ -185,7 +234,7 @@ fn first_service_shell(wal_level: &str, page: &str, example: &Example) -> (Postg
         url("app", "app", "shop"),
         url("app", "app", "shop_test")
     ));
-    let names = ["tables.sql", "test.toml", "orders.py", "shipping.py", "test_orders.py"];
+    let names = ["tables.sql", "retention.toml", "test.toml", "orders.py", "shipping.py", "test_orders.py"];
     for (name, text) in names.into_iter().zip(["sql", "toml", "python"].into_iter().flat_map(|kind| blocks(page, kind)))
     {
         fs::write(shell.directory().join(name), text).unwrap();
@@ -222,8 +271,8 @@ fn the_pages_show_the_tested_code() {
     let print_all = format!("find '{}/tests/fixtures/frameworks' -type f -exec cat {{}} +", root().display());
     let tested = without_spaces(&Shell::new().run(&print_all).output);
     let pages = read(PAGE) + &read(FIRST_SERVICE);
-    let shown = ["python", "java", "typescript", "go"].map(|language| blocks(&pages, language)).concat();
-    assert_eq!(shown.len(), 17);
+    let shown = ["python", "java", "typescript", "go", "ruby"].map(|language| blocks(&pages, language)).concat();
+    assert_eq!(shown.len(), 23);
     for block in shown {
         assert!(tested.contains(&without_spaces(block)), "{block}");
     }

@@ -44,15 +44,27 @@ fn mentions_index(ended: &Ended) -> bool {
     ended.output.says(CODE) || ended.log.says(CODE)
 }
 
+/// Adds a row that the previous relay has published.
+fn insert_marked(rig: &Rig) {
+    rig.sql("INSERT INTO outbox (id, aggregateid, payload, published_at) VALUES (0, 'old', '1', now())");
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Report {
+    Nothing,
+    Warning,
+    Refusal,
+}
+
 #[track_caller]
-fn assert_refused(rig: &Rig, is_expected: bool, case: &str) {
+fn assert_report(rig: &Rig, expected: Report, case: &str) {
     let ended = call(rig, "init --dry-run");
-    let expected = if is_expected { 4 } else { 0 };
-    assert_eq!((ended.code(), mentions_index(&ended)), (Some(expected), is_expected), "{case}: {ended:?}");
+    let code = if expected == Report::Refusal { 4 } else { 0 };
+    assert_eq!((ended.code(), mentions_index(&ended)), (Some(code), expected != Report::Nothing), "{case}: {ended:?}");
 }
 
 #[test]
-fn init_refuses_each_kind_of_index_that_needs_a_marker() {
+fn init_finds_each_kind_of_index_that_needs_a_marker() {
     let rig = outbox_rig("marker_kinds");
     rig.sql("CREATE TYPE phase AS ENUM ('open', 'done')");
     let generated = "published_at timestamptz, waiting_key text GENERATED ALWAYS AS \
@@ -69,6 +81,10 @@ fn init_refuses_each_kind_of_index_that_needs_a_marker() {
         ("flushed timestamptz", "(aggregateid) WHERE flushed IS NULL"),
         ("pending_since timestamptz DEFAULT now()", "(aggregateid) WHERE pending_since IS NOT NULL"),
         (generated, "(waiting_key)"),
+        (
+            "published_at timestamptz, tenant uuid DEFAULT current_setting('app.tenant')::uuid",
+            "(tenant, aggregateid) WHERE published_at IS NULL",
+        ),
         (FLAG, "(aggregateid) WHERE NOT processed"),
         (FLAG, "(aggregateid) WHERE processed = false"),
         (FLAG, "(aggregateid) WHERE processed IS NOT TRUE"),
@@ -87,14 +103,15 @@ fn init_refuses_each_kind_of_index_that_needs_a_marker() {
     ] {
         create_table(&rig, columns);
         create_index(&rig, index);
-        assert_refused(&rig, true, index);
+        assert_report(&rig, Report::Warning, index);
     }
     if rig.value("SHOW server_version_num").as_str() >= "150000" {
         create_table(&rig, TIME);
         create_index(&rig, "(aggregateid, published_at) NULLS NOT DISTINCT");
-        assert_refused(&rig, true, "equal NULLs");
+        assert_report(&rig, Report::Warning, "equal NULLs");
     }
     create_table(&rig, &format!("{TIME}, CONSTRAINT one EXCLUDE (aggregateid WITH =) WHERE (published_at IS NULL)"));
+    insert_marked(&rig);
     call(&rig, "init").assert_said(4, &[CODE, "ALTER TABLE public.outbox DROP CONSTRAINT one"]);
     rig.sql(&format!(
         "DROP TABLE outbox;
@@ -102,11 +119,42 @@ fn init_refuses_each_kind_of_index_that_needs_a_marker() {
          CREATE TABLE part PARTITION OF outbox FOR VALUES WITH (MODULUS 1, REMAINDER 0);
          CREATE UNIQUE INDEX of_partition ON part {ONE_WAITING_ROW}"
     ));
+    insert_marked(&rig);
     call(&rig, "init").assert_said(4, &[CODE, "DROP INDEX CONCURRENTLY public.of_partition"]);
     rig.sql("DROP INDEX of_partition");
     create_index(&rig, ONE_WAITING_ROW);
     call(&rig, "init").assert_said(4, &[CODE, "DROP INDEX public.suspect"]);
     assert_eq!(rig.value("SELECT count(*) FROM pg_publication"), "0");
+}
+
+#[test]
+fn only_the_rows_or_the_file_turn_a_guess_into_a_refusal() {
+    let mut rig = outbox_rig("marker_evidence");
+    let business = "status text NOT NULL";
+    for (columns, index, column, values, expected) in [
+        (TIME, ONE_WAITING_ROW, "published_at", "(now()), (NULL)", Report::Refusal),
+        (TIME, ONE_WAITING_ROW, "published_at", "(NULL::timestamptz)", Report::Warning),
+        (FLAG, "(aggregateid) WHERE NOT processed", "processed", "(true)", Report::Refusal),
+        (FLAG, "(aggregateid) WHERE NOT processed", "processed", "(false)", Report::Warning),
+        (STATUS, "(aggregateid) WHERE status = 'NEW'", "status", "('SENT'), ('NEW')", Report::Refusal),
+        (business, "(aggregateid) WHERE status = 'open'", "status", "('open'), ('paid'), ('done')", Report::Warning),
+        (business, "(aggregateid, status)", "status", "('pending'), ('delivered')", Report::Warning),
+        ("deleted_at timestamptz", "(aggregateid) WHERE deleted_at IS NULL", "deleted_at", "(now())", Report::Warning),
+        ("is_test boolean NOT NULL", "(aggregateid) WHERE NOT is_test", "is_test", "(true), (false)", Report::Warning),
+    ] {
+        create_table(&rig, columns);
+        create_index(&rig, index);
+        rig.sql(&format!("INSERT INTO outbox (aggregateid, {column}) SELECT 'a', * FROM (VALUES {values}) AS given"));
+        assert_report(&rig, expected, &format!("{index} with {values}"));
+    }
+    call(&rig, "init").assert_said(0, &[&format!("warning: {CODE}"), "COMMENT ON INDEX … otherwise … DROP INDEX"]);
+    call(&rig, "check").assert_said(0, &[&format!("warning: {CODE}")]);
+
+    rig = outbox_rig("marker_named");
+    create_table(&rig, "deleted_at timestamptz");
+    create_index(&rig, "(aggregateid) WHERE deleted_at IS NULL");
+    rig.configure(|config| config.outbox_key("backfill", "{ order_by = 'id', where = 'deleted_at IS NULL' }"));
+    assert_report(&rig, Report::Refusal, "a backfill's condition");
 }
 
 #[test]
@@ -135,7 +183,7 @@ fn harmless_indexes_are_not_reported() {
     ] {
         create_table(&rig, columns);
         create_index(&rig, index);
-        assert_refused(&rig, false, index);
+        assert_report(&rig, Report::Nothing, index);
     }
 }
 
@@ -159,7 +207,11 @@ fn poll_mode_accepts_only_an_index_that_its_own_marks_release() {
         create_table(&rig, columns);
         create_index(&rig, index);
         rig.configure(|_| config.clone());
-        assert_refused(&rig, is_refused, &format!("{index} with {config}"));
+        if is_refused && columns != STATUS {
+            insert_marked(&rig);
+        }
+        let expected = if is_refused { Report::Refusal } else { Report::Nothing };
+        assert_report(&rig, expected, &format!("{index} with {config}"));
     }
 }
 
@@ -169,6 +221,10 @@ fn config_new_asks_about_the_index_unless_the_file_sets_its_marker() {
     let brokers = ["--brokers", rig.kafka.bootstrap()];
     create_table(&rig, TIME);
     create_index(&rig, ONE_WAITING_ROW);
+    let guessed = generate(&rig, &brokers);
+    guessed.assert_has(&["CHECK the index public.suspect", "# [retention]"]);
+    guessed.assert_decisions(&rig, &[]);
+    insert_marked(&rig);
     let streaming = generate(&rig, &brokers);
     streaming.assert_has(&["DECIDE unique_index: the index public.suspect"]);
     streaming.assert_decisions(&rig, &["unique_index"]);
@@ -177,6 +233,7 @@ fn config_new_asks_about_the_index_unless_the_file_sets_its_marker() {
 
     create_table(&rig, &format!("{TIME}, {FLAG}, {STATUS}"));
     create_index(&rig, "(aggregateid) WHERE status = 'NEW'");
+    rig.sql("INSERT INTO outbox (aggregateid, payload, published_at, status) VALUES ('old', '1', now(), 'SENT')");
     generate(&rig, &polling).assert_decisions(&rig, &["unique_index", "status"]);
 
     // This index relies on a relay that deletes its rows, or else each key has only one event.
@@ -192,7 +249,11 @@ fn after_the_first_event_the_index_is_a_lasting_finding_and_stops_nothing() {
         let mut rig = outbox_rig("marker_later");
         rig.configure(|config| config.set("source", "mode", mode));
         create_table(&rig, TIME);
+        insert_marked(&rig);
         rig.init();
+        if mode == "'poll'" {
+            rig.sql("UPDATE outbox SET status = 'sent'");
+        }
         create_index(&rig, ONE_WAITING_ROW);
         call(&rig, "init").assert_said(4, &[CODE]);
 

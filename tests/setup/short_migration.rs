@@ -10,16 +10,16 @@ use crate::support::manual::read;
 use crate::support::rig::{LIMIT, WALPOST};
 use crate::support::shell::section;
 
-const MODES: [Mode; 2] = [Mode::Wal, Mode::Poll];
-const UP: [&str; 6] = ["config", "sql", "--short", "--with-outbox", "--grant-to", "walpost"];
-const DOWN: [&str; 5] = ["config", "sql", "--short", "--with-outbox", "--down"];
+pub(super) const MODES: [Mode; 2] = [Mode::Wal, Mode::Poll];
+pub(super) const UP: [&str; 6] = ["config", "sql", "--short", "--with-outbox", "--grant-to", "walpost"];
+pub(super) const DOWN: [&str; 5] = ["config", "sql", "--short", "--with-outbox", "--down"];
 const ID: &str = "01a2d6a6-ad9b-75aa-a847-dd27ff3f972";
 
-fn empty(mode: Mode) -> Ordinary {
+pub(super) fn empty(mode: Mode) -> Ordinary {
     Ordinary::before_migration(&*WALPOST, mode).unwrap()
 }
 
-fn call(shop: &Ordinary, command: &str) -> Ended {
+pub(super) fn call(shop: &Ordinary, command: &str) -> Ended {
     shop.call(&Vec::from_iter(command.split(' '))).unwrap()
 }
 
@@ -31,13 +31,13 @@ fn sql_of(shop: &Ordinary, arguments: &[&str]) -> String {
 }
 
 /// Runs a migration as the owner, and returns its error.
-fn migrate(shop: &Ordinary, arguments: &[&str]) -> Result<(), String> {
+pub(super) fn migrate(shop: &Ordinary, arguments: &[&str]) -> Result<(), String> {
     let script = format!("BEGIN;\n{}\nCOMMIT", sql_of(shop, arguments));
     shop.sql(Role::Owner, &script).map(drop).map_err(|error| error.to_string())
 }
 
 #[track_caller]
-fn set_up(mode: Mode) -> Ordinary {
+pub(super) fn set_up(mode: Mode) -> Ordinary {
     let shop = empty(mode);
     migrate(&shop, &UP).unwrap();
     let init = call(&shop, "init");
@@ -47,7 +47,7 @@ fn set_up(mode: Mode) -> Ordinary {
 }
 
 /// Commits the event with this last digit in its ID.
-fn write(shop: &Ordinary, digit: u8) {
+pub(super) fn write(shop: &Ordinary, digit: u8) {
     let insert = format!(
         "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
          VALUES ('{ID}{digit}', 'order', '42', 'OrderPlaced', '{{\"total\": 1999}}')"
@@ -57,7 +57,7 @@ fn write(shop: &Ordinary, digit: u8) {
 
 /// Asserts that the first copies in the topic are the events with these digits, each as the README shows it.
 #[track_caller]
-fn assert_published(shop: &Ordinary, digits: impl IntoIterator<Item = u8>) {
+pub(super) fn assert_published(shop: &Ordinary, digits: impl IntoIterator<Item = u8>) {
     let mut records = shop.consumer(ROUTE).unwrap().read_to_end(LIMIT).unwrap().to_vec();
     let mut seen = Vec::new();
     records.retain(|record| {

@@ -39,6 +39,8 @@ pub(crate) enum Lint {
     Java,
     /// gofmt and go vet
     Go,
+    /// RuboCop
+    Ruby,
     /// Luacheck
     Lua,
     /// actionlint
@@ -73,6 +75,7 @@ impl Lint {
             // Deno comes from PyPI.
             Self::Python | Self::Javascript => &[Need::Python],
             Self::Java => &[Need::Java],
+            Self::Ruby => &[Need::Ruby],
             Self::Lua => &[Need::Luacheck],
             _ => &[],
         }
@@ -105,6 +108,7 @@ impl Lint {
             Self::Typescript => lint_programs(Language::TypeScript, &[Library::Node]),
             Self::Java => lint_programs(Language::Java, &[Library::Modulith, Library::SpringJpa]),
             Self::Go => lint_programs(Language::Go, &[Library::Watermill, Library::Goose]),
+            Self::Ruby => Ok(Example::of_library(Library::Rails)?.lint()?),
             Self::Lua => scripts::lua(),
             Self::Workflows => scripts::workflows(),
             Self::Deploy => scripts::deploy(),

@@ -19,6 +19,7 @@ mod backlog;
 mod catalog;
 mod closing;
 mod evidence;
+mod first_rows;
 mod gap;
 #[cfg(test)]
 mod model;
@@ -36,6 +37,7 @@ pub use backlog::{Backlog, LateEntry, needs_backlog};
 pub use catalog::{Bypass, CatalogFacts, Details, FormerTable, Leaf, OutboxFacts, ServerPoint, Setup};
 pub use closing::{Obstacle, Reading};
 pub use evidence::{Assessment, leaves_to_inspect, needs_details};
+pub use first_rows::{FirstRows, Origin, needs_first_rows, needs_origin};
 pub use gap::{Certainty, Change, Gap, GapDetails, OpenGap, StoredGap};
 pub use occasion::Occasion;
 pub use planner::plan;

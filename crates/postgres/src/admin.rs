@@ -10,6 +10,8 @@ pub mod failover;
 #[doc(hidden)]
 pub mod functions;
 pub mod inspect;
+#[doc(hidden)]
+pub mod old_rows;
 pub mod patroni;
 pub mod preflight;
 #[doc(hidden)]

@@ -6,8 +6,11 @@ use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
 use crate::client::error::Error;
+use crate::client::identifier::SlotName;
 use crate::client::server_time::ServerTime;
-use crate::client::sql::{Session, field, lsn};
+use crate::client::sql::{Session, field, lsn, table_name};
+use crate::continuity::RecordStore;
+use crate::poll::sql::oid_of;
 use crate::snapshot::{Cursor, Selection};
 
 /// The format version of a row, and of the record that an exactly-once relay writes to Kafka.
@@ -27,6 +30,12 @@ RETURNING epoch, is_partial, pg_current_wal_insert_lsn() AS position";
 const SAVE: &str = "
 UPDATE walpost.backfill SET last_key = $5, rows = $6, finished_at = CASE WHEN $7 THEN now() END
 WHERE (relay, outbox_schema, outbox_table, epoch) = ($1, $2, $3, $4) RETURNING epoch";
+
+const COPY: &str = "
+INSERT INTO walpost.backfill
+SELECT (jsonb_populate_record(stored, jsonb_build_object('outbox_schema', $4::text, 'outbox_table', $5::text))).*
+FROM walpost.backfill AS stored WHERE (relay, outbox_schema, outbox_table) = ($1, $2, $3)
+ON CONFLICT DO NOTHING";
 
 /// The stored state of a backfill.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,6 +88,26 @@ pub async fn load(session: &Session, relay: &str, table: &TableName) -> Result<O
         })
     };
     session.query(LOAD, &[&relay, &table.schema, &table.table]).await?.first().map(stored).transpose()
+}
+
+/// Unstable. Copies the progress that a table has under a former name, if the relay's stored entries show one.
+///
+/// # Errors
+/// The table is missing or cannot be written.
+#[doc(hidden)]
+pub async fn inherit(session: &Session, relay: &str, slot: &SlotName, table: &TableName) -> Result<(), Error> {
+    let store = RecordStore { session, relay, slot };
+    let Some(entries) = store.entries().await? else { return Ok(()) };
+    let relation: Option<u32> = session.query_value(&format!("SELECT {}", oid_of(table)), &[]).await?;
+    let names = "SELECT outbox_schema, outbox_table FROM walpost.backfill WHERE relay = $1";
+    for row in session.query(names, &[&relay]).await? {
+        let former = table_name(&row, "outbox_schema", "outbox_table")?;
+        let mut stored = entries.get(&former.to_string()).into_iter().flatten();
+        if relation.is_some() && stored.any(|entry| entry.relation == relation) {
+            session.query(COPY, &[&relay, &former.schema, &former.table, &table.schema, &table.table]).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Starts or resumes a backfill, and fences its previous writer. The session commits synchronously from now on.

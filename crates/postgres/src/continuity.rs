@@ -8,6 +8,7 @@ pub mod backlog;
 mod catalog;
 mod gap_rows;
 mod listing;
+mod origin;
 mod records;
 
 pub use apply::Applied;
@@ -18,6 +19,7 @@ pub use catalog::{
 };
 pub use gap_rows::{GapRows, may_be_truncated};
 pub use listing::{Lister, UnprovenRows, await_writers};
+pub use origin::{is_slot_read, origin};
 pub use records::{RecordStore, Stored, stored_periods};
 
 use crate::admin::recorded_sql::ENTRIES;

@@ -49,6 +49,7 @@ pub mod hazards;
 #[doc(hidden)]
 pub mod held;
 mod id_order;
+pub(crate) mod indexes;
 #[doc(hidden)]
 pub mod join;
 mod lease;
@@ -67,6 +68,8 @@ mod sweep;
 #[doc(hidden)]
 pub mod time;
 #[doc(hidden)]
+pub mod watched;
+#[doc(hidden)]
 pub mod write;
 
 pub use admin::{Blocking, Summary};
@@ -80,6 +83,7 @@ use walpost_core::connect::postgres_text::Kind;
 use walpost_core::poll::Settings;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::rows::Reason;
+use walpost_core::table::description::ColumnDescription;
 
 use crate::admin::inspect::Table;
 use crate::row_state::StateSql;
@@ -88,6 +92,13 @@ use crate::row_state::StateSql;
 pub mod setup {
     pub use crate::compat::in_poll_setup::*;
 }
+
+/// The column for the other states, if the table's own boolean or time says whether a row is sent.
+const OWN_STATUS: &str = "walpost_status";
+
+/// The value of that column for a pending row. A sent row has it too, so that clearing the flag publishes the row
+/// again.
+const NOT_FAILED: &str = "ok";
 
 /// The names of the columns that hold a row's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -163,8 +174,15 @@ impl Options {
         if kind != Some(Kind::Boolean) && shape.kind_of(&self.columns.sent_at).is_none() {
             options.columns.sent_at.clone_from(&self.columns.status);
         }
-        options.sent_flag = Some(std::mem::replace(&mut options.columns.status, "walpost_status".to_owned()));
+        options.sent_flag = Some(std::mem::replace(&mut options.columns.status, OWN_STATUS.to_owned()));
         options.statuses = Self::default().statuses;
+        // Up to version 0.6.0, the column was added with the default `pending`, which its rows and indexes still have.
+        let has_neutral_default = |column: &ColumnDescription| {
+            column.default.as_ref().is_some_and(|default| default.starts_with(&format!("'{NOT_FAILED}'")))
+        };
+        if shape.description.column(OWN_STATUS).is_none_or(has_neutral_default) {
+            NOT_FAILED.clone_into(&mut options.statuses.pending);
+        }
         options
     }
 

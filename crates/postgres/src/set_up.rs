@@ -27,12 +27,13 @@ pub mod script;
 pub mod short_migration;
 mod state_columns;
 mod step;
+pub mod triggers;
 mod wanted;
 
-pub use apply::{Applied, Unpublished, apply};
+pub use apply::{Applied, Unpublished, apply, apply_without_slot, is_under_way};
 pub use batch::Batch;
 pub use facts::Facts;
-pub use plan::{Difference, Plan, plan};
+pub use plan::{Difference, Plan, plan, plan_repair, plan_without_slot};
 pub use polled_table::polled_table_sql;
 pub use review::{reference_table, review};
 pub use step::{Action, Step};

@@ -16,13 +16,14 @@ use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::sql;
 use walpost_postgres::poll::join::records_settings;
 use walpost_postgres::poll::progress::{StuckRow, stuck_row};
-use walpost_postgres::poll::{PolledTable, hazards, removals};
+use walpost_postgres::poll::removals::{recorded_removals, records_removals};
+use walpost_postgres::poll::{PolledTable, hazards};
 
 use super::{Checked, Context, User};
 use crate::operations::checking::schema_check::local_time;
 use crate::operations::checking::trial::statuses;
-use crate::operations::reconfiguring::observed::{self, Counters};
 use crate::operations::reconfiguring::profile::Profile;
+use crate::operations::reconfiguring::removals::{self, Counters, STATISTICS_DELAY};
 use crate::operations::setting_up::polled::{self, Polled};
 use crate::report::Events;
 use crate::telemetry::closed_route;
@@ -31,8 +32,7 @@ use crate::telemetry::guard::Assessment;
 /// How long a batch may take from its read to its mark.
 const BATCH_TIME: Duration = Duration::from_secs(5);
 
-/// How long a session may keep its counts from the statistics (`PGSTAT_IDLE_INTERVAL`), and how often to read them.
-const STATISTICS_DELAY: Duration = Duration::from_secs(11);
+/// How often to read the statistics while they may be incomplete.
 const STATISTICS_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn setup(context: &Context) -> Checked {
@@ -110,19 +110,24 @@ pub(super) async fn deleted_rows(context: &Context) -> Checked {
     let polled = context.polled()?;
     let Some(table) = context.table().await? else { return Ok(Vec::new()) };
     let sql = context.sql().await?;
-    let recorded = removals::recorded_removals(sql, &table).await?;
+    let (recorded, missing, has_triggers) = tokio::try_join!(
+        recorded_removals(sql, &table),
+        removals::missing_rows(sql, polled.settings, &table),
+        records_removals(sql, &table),
+    )?;
+    let recorded = recorded.or(missing.filter(|_| !has_triggers));
     if context.user == User::Wait {
         // A test suite that empties the table between its cases must keep passing.
         return Ok(Vec::from_iter(recorded.map(|finding| Finding { severity: Severity::Warning, ..finding })));
     }
-    if recorded.is_some() || polled.options.deletes || removals::records_removals(sql, &table).await? {
+    if recorded.is_some() || polled.options.deletes || has_triggers {
         return Ok(Vec::from_iter(recorded));
     }
     let deadline = Instant::now() + STATISTICS_DELAY;
     loop {
         let Some(counters) = Counters::read(sql, polled).await? else { return Ok(Vec::new()) };
         let finding = match unmarked_deletes(sql, polled, &table, counters).await? {
-            None => observed::excess_deletes(sql, polled.settings, &table).await?,
+            None => removals::excess_deletes(sql, polled.settings, &table).await?,
             finding => finding,
         };
         // The relay's own marks may not be in the statistics yet.
@@ -145,21 +150,22 @@ async fn unmarked_deletes(
     }
     let summary = table.summary(sql).await?;
     let unsent = summary.pending + summary.scheduled;
-    let Some(lost) = counters.unmarked_deletes(unsent) else { return Ok(counters.truncation(polled, unsent)) };
+    let foreign_deletes = removals::foreign_deletes(sql, polled.settings, table).await?;
+    let Some(lost) = counters.unmarked_deletes(unsent, foreign_deletes) else {
+        return Ok(counters.truncation(polled, unsent));
+    };
     let message = format!(
-        "the statistics show about {lost} rows that were inserted and deleted without being marked, and a poller never \
-         sees such rows"
+        "by an estimate from the statistics, {lost} rows were inserted and deleted without being marked, and a poller \
+         never sees such rows"
     );
     let remedy = "stop the application, library or job that deletes unsent rows, or use WAL mode";
     if counters.is_since_first_poll {
-        return Ok(Some(Finding::error(codes::POLL_ROWS_DELETED, subject(polled), message, remedy)));
+        let hint = removals::hint(polled.settings, remedy);
+        return Ok(Some(Finding::error(codes::POLL_ROWS_DELETED, subject(polled), message, hint)));
     }
-    Ok(Some(Finding::warning(
-        codes::POLL_ROWS_DELETED,
-        subject(polled),
-        message,
-        format!("unless an earlier relay deleted them, {remedy}"),
-    )))
+    // The relay's first start dismisses it.
+    let hint = format!("unless an earlier relay deleted them, {remedy}");
+    Ok(Some(Finding::warning(codes::POLL_ROWS_DELETED, subject(polled), message, hint)))
 }
 
 /// Reports rows that wait for a retry. The relay does not count them, because a backlog makes that slow.

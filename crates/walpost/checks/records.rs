@@ -2,15 +2,13 @@
 
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::objects::{Object, RelayTable};
-use walpost_postgres::set_up::enqueue::installed::ambiguous_enqueue;
-use walpost_postgres::set_up::enqueue::stale::broken_enqueue;
 
 use super::{Checked, Context};
 use crate::operations::reconfiguring::profile::Profile;
 use crate::operations::reconfiguring::{destination, switch};
 use crate::operations::recovering::backfill;
 use crate::operations::rows::origin;
-use crate::operations::setting_up::{support, wanted};
+use crate::operations::setting_up::support;
 
 pub(super) async fn tables(context: &Context) -> Checked {
     if !is_set_up(context).await? {
@@ -19,10 +17,7 @@ pub(super) async fn tables(context: &Context) -> Checked {
     let sql = context.sql().await?;
     let settings = context.expanded().await?;
     let mut findings = support::findings(sql, settings).await?;
-    findings.extend(ambiguous_enqueue(sql, settings.outboxes()).await?);
-    for outbox in wanted::with_enqueue(&context.configured) {
-        findings.extend(broken_enqueue(sql, outbox).await?);
-    }
+    findings.extend(support::outdated_enqueue(sql, &context.configured, settings).await?);
     findings.extend(origin::sequence_findings(sql).await?);
     findings.extend(backfill::changed_conditions(sql, settings).await?);
     Ok(findings)

@@ -1,16 +1,18 @@
 //! Checks the rows of the outboxes: whether they can be published, and whether a filter treats them as intended.
 
+use futures_util::future::try_join_all;
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::dlq::OnBadRow;
 use walpost_core::fill::Deleted;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::table::table_shape;
-use walpost_postgres::admin::repair;
 use walpost_postgres::admin::table_costs::table_costs;
 use walpost_postgres::admin::writers::roles_with_asynchronous_commits;
+use walpost_postgres::admin::{old_rows, repair};
 use walpost_postgres::json_fields::column_path;
 use walpost_postgres::sample::ValueSearch;
 
@@ -156,8 +158,9 @@ pub(super) async fn deletes(context: &Context) -> Checked {
             (Deleted::No | Deleted::Unknown, _) | (Deleted::Pruned, true) => continue,
             (Deleted::Pruned, false) => Hint::new("if only walpost removes rows, set guard.rows_are_kept = true"),
             (Deleted::Unexplained, _) => Hint::new(
-                "no recorded prune accounts for them, so replace other deletes with [retention]. After a \
-                one-off delete, run: ",
+                "no recorded prune accounts for them, so replace other deletes with [retention]. PostgreSQL also \
+                 counts a delete when an insert with ON CONFLICT DO NOTHING loses a race. After that, or after a \
+                 one-off delete, run: ",
             )
             .walpost("repair --accept-deletes --yes"),
         };
@@ -237,6 +240,23 @@ pub(super) async fn costs(context: &Context) -> Checked {
         }
     }
     Ok(notes)
+}
+
+/// Notes the first outbox whose old rows pile up.
+pub(super) async fn never_cleaned(context: &Context) -> Checked {
+    const MAX_TABLES: usize = 10;
+    let settings = context.expanded().await?;
+    if settings.retention().older_than.is_some() || (settings.is_polling() && settings.poll().deletes) {
+        return Ok(Vec::new());
+    }
+    let sql = context.sql().await?;
+    let note = async |outbox: &Outbox| {
+        let Some(shape) = table_shape(sql, &outbox.table).await? else { return Ok(None) };
+        let time = time_column(settings, outbox, &shape, None).unwrap_or_default();
+        old_rows::never_cleaned(sql, &outbox.table, &shape, time).await
+    };
+    let notes = try_join_all(settings.outboxes().iter().take(MAX_TABLES).map(note)).await?;
+    Ok(Vec::from_iter(notes.into_iter().flatten().next()))
 }
 
 /// The DLQ orders the rows of a key within each outbox. The tables of one pattern belong to different tenants.

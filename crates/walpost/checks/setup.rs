@@ -8,7 +8,7 @@ use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::objects::Object;
-use walpost_postgres::set_up::access::{self, foreign_code, web_roles};
+use walpost_postgres::set_up::access::{self, foreign_code, owning_relay, web_roles};
 use walpost_postgres::set_up::{self, Action, Caller, Facts, Step};
 
 use super::{Checked, Context, User};
@@ -35,6 +35,22 @@ pub(crate) async fn exposed_outboxes(context: &Context) -> Checked {
 /// Warns a relay that connects as an administrator, for which `init` would refuse.
 pub(super) async fn foreign_code(context: &Context) -> Checked {
     Ok(Vec::from_iter(foreign_code::foreign_code(context.sql().await?, Severity::Warning).await?))
+}
+
+/// Warns about the functions of the application that another role owns.
+pub(crate) async fn functions_of_relay(context: &Context) -> Checked {
+    let settings = &context.configured;
+    let indexes_read_json = settings.is_polling() && wanted::in_own_schema(settings).reads_json;
+    owning_relay::functions_of_relay(context.sql().await?, &wanted::with_enqueue(settings), indexes_read_json).await
+}
+
+pub(crate) async fn failing_dumps(context: &Context) -> Checked {
+    owning_relay::failing_dumps(context.sql().await?).await
+}
+
+pub(super) async fn closed_schema(context: &Context) -> Checked {
+    let tables = Vec::from_iter(context.configured.outboxes().iter().map(|outbox| outbox.table.clone()));
+    Ok(Vec::from_iter(owning_relay::closed_schema(context.sql().await?, &tables).await?))
 }
 
 /// Reports the indexes that reject the application's inserts. The relay can still publish, so it only warns.

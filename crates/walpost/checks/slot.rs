@@ -4,7 +4,7 @@ use indicatif::HumanBytes;
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
+use walpost_core::problem::hint::{Hint, role_argument};
 use walpost_core::wal::recovery::Recovery;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::checks;
@@ -14,7 +14,6 @@ use walpost_postgres::wal::slot::two_phase_finding;
 use super::{Checked, Context};
 use crate::config::settings::Store;
 use crate::operations::recovering::lost_slot::unfinished;
-use crate::operations::setting_up::support;
 use crate::telemetry::guard::Assessment;
 
 /// It is an error if less than 1/`SAFE_SHARE` of `max_slot_wal_keep_size` remains. The warning comes at half.
@@ -78,12 +77,13 @@ fn missing_table(role: &Role) -> Vec<Finding> {
         ", which starts at the slot's position. If you are replacing another relay, first import its position: walpost \
          import debezium with --offsets or --checkpoint",
     );
+    let remedy = remedy.text(". If walpost's tables were dropped, any failed and deferred events went with them");
     let message = "the table does not exist";
     let mut findings = vec![Finding::error(codes::CHECKPOINT_TABLE_MISSING, "walpost.checkpoint", message, remedy)];
     if !role.may_create {
         let message = "the role cannot create walpost's tables";
         let remedy = Hint::new("before you stop another relay, let the outbox's owner run the SQL from: ")
-            .walpost(format!("config sql --grant-to {}", support::role_argument(&role.name)));
+            .walpost(format!("config sql --grant-to {}", role_argument(&role.name)));
         findings.push(Finding::error(codes::ROLE_LACKS_CREATE, "source.url", message, remedy));
     }
     findings

@@ -13,7 +13,7 @@ use crate::backends::factory;
 use crate::operations::checking::schema_check;
 use crate::operations::prune;
 use crate::operations::reconfiguring::added_outboxes;
-use crate::operations::recovering::backfill;
+use crate::operations::recovering::{backfill, continuity};
 use crate::operations::rows::changes;
 use crate::operations::rows::coverage;
 use crate::operations::rows::tables::time_column;
@@ -170,7 +170,12 @@ pub(super) async fn backfill_suggestions(context: &Context) -> Checked {
     if !is_unused {
         return Ok(Vec::new());
     }
-    Ok(backfill::suggestions(context.sql().await?, &context.configured).await)
+    let sql = context.sql().await?;
+    let mut without_older_rows = Vec::new();
+    if position.usage.slot.is_some() {
+        without_older_rows = continuity::without_adopted_rows(sql, &context.configured).await?;
+    }
+    Ok(backfill::suggestions(sql, &context.configured, |table| !without_older_rows.contains(table)).await)
 }
 
 /// Reports what keeps a prune from proving or removing rows.

@@ -25,7 +25,7 @@ mod url;
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::Diagnostic;
-use walpost_core::problem::hint::Hint;
+use walpost_core::problem::hint::{Hint, role_argument};
 use walpost_core::table::TableName;
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::admin::{discovery, inspect};
@@ -40,7 +40,6 @@ use crate::config::{self, Process};
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::checking::trial;
 use crate::operations::error::SetupError;
-use crate::operations::setting_up::support;
 use crate::output;
 
 /// The options of `walpost config new`.
@@ -168,7 +167,7 @@ fn print_starter(options: &NewConfig, request: &Request<'_>, role: &inspect::Rol
     let mut step =
         Hint::new("save the output as walpost.toml, ").append(init_step(role, request)).shell(" --with-outbox");
     if !role.may_create {
-        let migration = format!("config sql --short --with-outbox --grant-to {}", support::role_argument(&role.name));
+        let migration = format!("config sql --short --with-outbox --grant-to {}", role_argument(&role.name));
         step = step.text("; for a migration instead, run: ").walpost(migration);
     }
     output::error_line(step);
@@ -248,7 +247,7 @@ fn init_step(role: &inspect::Role, request: &Request<'_>) -> Hint {
     if role.may_create && (role.may_replicate || request.is_polling) {
         return Hint::new(format!("{password}and run: ")).walpost("init");
     }
-    let role = support::role_argument(&role.name);
+    let role = role_argument(&role.name);
     Hint::new(format!("{password}and with an administrator's URL in WALPOST_SOURCE__URL, run: "))
         .walpost(format!("init --grant-to {role}"))
 }

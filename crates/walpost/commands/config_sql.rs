@@ -36,9 +36,9 @@ pub(crate) fn config_sql(settings: &Settings, extras: &Extras, migration: Migrat
             short_migration::up(&wanted, table).map_err(|error| CommandError::refusal(&error))?
         }
         Migration::ShortDown => {
-            let table = &only_outbox(settings, &wanted)?.table;
+            let outbox = only_outbox(settings, &wanted)?;
             let publication = settings.source().publications().first().map_or("", String::as_str);
-            short_migration::down(&wanted, table, settings.name(), settings.slot(), publication)
+            short_migration::down(&wanted, outbox, settings.name(), settings.slot(), publication)
         }
     };
     output::bytes(sql.as_bytes());

@@ -3,7 +3,10 @@
 mod poll;
 pub(super) mod publication;
 pub(super) mod records;
+mod repair;
 mod summary;
+
+use std::cell::Cell;
 
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
@@ -17,14 +20,12 @@ use self::summary::Summary;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::checks::{self, Context, User};
 use crate::config::Settings;
-use crate::exit::{Exit, Outcome};
+use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
 use crate::operations::long_reads;
 use crate::operations::reconfiguring::destination;
 use crate::operations::setting_up::polled::{Polled, refuse_errors};
-use crate::operations::setting_up::setup::{
-    Preparation, create_dlq_topic, needs_repair, older_rows, refuse_foreign_code,
-};
+use crate::operations::setting_up::setup::{Preparation, create_dlq_topic, needs_repair, refuse_foreign_code};
 use crate::operations::setting_up::wanted::Extras;
 use crate::output;
 use crate::report::problems;
@@ -56,29 +57,60 @@ pub(crate) async fn init_with(settings: Settings, extras: Extras, is_dry_run: bo
     // Even reading a view can run code, so this precedes the inspection.
     refuse_foreign_code(&sql, &settings).await?;
     drop(sql);
-    long_reads::command(&settings, prepare(&settings, &extras, is_dry_run)).await?;
-    if !is_dry_run {
-        if let Some(role) = &extras.grant_to {
-            report!("The role {role:?} has the relay's privileges");
-        }
-        finish(&settings).await?;
+    let run = if is_dry_run { Run::Dry } else { repair::tables_and_grants(&settings, &extras).await? };
+    let progress = Cell::new(Progress::Complete);
+    let work = async {
+        progress.set(prepare(&settings, &extras, run).await?);
+        Ok(Exit::Success)
+    };
+    long_reads::command(&settings, work).await?;
+    if is_dry_run {
+        return Ok(Exit::Success);
+    }
+    if let Some(role) = &extras.grant_to {
+        report!("The role {role:?} has the relay's privileges");
+    }
+    match progress.get() {
+        Progress::Complete => finish(&settings).await?,
+        Progress::LeftToRelay => output::report(Hint::new("Next: with the URL of that role, run: ").walpost("init")),
     }
     Ok(Exit::Success)
 }
 
-async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outcome {
+/// How the setup runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Run {
+    Dry,
+    Plain,
+    /// `--grant-to` has already changed something.
+    AfterRepair,
+}
+
+/// How far the session's role has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Complete,
+    /// Only the role that `--grant-to` names may do the rest.
+    LeftToRelay,
+}
+
+async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progress, CommandError> {
     if let Some(polled) = Polled::of(settings) {
-        poll::prepare(polled, extras, is_dry_run).await?;
-        return Ok(Exit::Success);
+        return Ok(poll::prepare(polled, extras, run).await?);
     }
     let mut preparation = Preparation::inspect(settings, Caller::Operator, extras, needs_repair).await?;
     preparation.review(settings).await?;
     preparation.check_obstacles()?;
+    if run != Run::Dry && preparation.leave_slot_to_relay() {
+        announce(&preparation.plan);
+        preparation.apply_without_slot().await?;
+        return Ok(Progress::LeftToRelay);
+    }
     let mut adoptions = preparation.adoption_warnings(settings).await?;
     if !adoptions.is_empty() || preparation.takes_over_idle_slot() {
         adoptions.extend(checks::gaps::unreadable_slot(&Context::new(settings, User::Init)).await?);
     }
-    if is_dry_run {
+    if run == Run::Dry {
         say!("{}", script::dry_run(&preparation.plan).trim_end());
         for finding in &adoptions {
             say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
@@ -90,16 +122,18 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
         }
         say!("-- dry run: nothing was changed");
         preparation.check_privileges()?;
-        return Ok(Exit::Success);
+        return Ok(Progress::Complete);
     }
     preparation.check_privileges()?;
     problems::print(&adoptions, "warning", output::report_problem);
+    repair::say_if_set_up(preparation.session(), settings, &preparation.plan, run).await?;
     announce(&preparation.plan);
     if let Some(created) = create_dlq_topic(settings).await? {
         report!("{created}");
     }
-    let (applied, position) = preparation.apply(settings).await?;
-    for unpublished in older_rows(settings, &applied) {
+    let prepared = preparation.apply(settings).await?;
+    problems::print(&prepared.warnings, "warning", output::report_problem);
+    for unpublished in prepared.older_rows(settings) {
         output::report(Hint::new("note: ").append(unpublished));
     }
     for warning in preparation.warnings(settings).await {
@@ -108,20 +142,17 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
     for finding in preparation.missing_support(settings).await? {
         output::report_finding("warning", &finding);
     }
-    match position {
+    match prepared.first_position {
         _ if preparation.plan.creates_slot() => {}
         Some(position) => report!("stored the first checkpoint at {position} in {}", preparation.store.place()),
         None => report!("the checkpoint is unchanged"),
     }
     preparation.ensure_no_abandoned_dead_letters(settings).await?;
-    Ok(Exit::Success)
+    Ok(Progress::Complete)
 }
 
 /// Prints the steps before they run, because creating the slot can wait for a long time.
 fn announce(plan: &Plan) {
-    if plan.is_empty() {
-        report!("the database is already set up");
-    }
     Summary::default().print(&plan.steps);
     for Difference { message, sql, change } in &plan.differences {
         report!("note: {message}");
@@ -132,7 +163,10 @@ fn announce(plan: &Plan) {
             output::report(hint.text("run: ").sql(format!("{sql};")));
         }
     }
-    problems::print(&plan.findings, "note", output::report_problem);
+    let mut notes = plan.findings.clone();
+    // The command ends with this warning.
+    notes.retain(|finding| finding.code != codes::INDEX_NEEDS_MARKER);
+    problems::print(&notes, "note", output::report_problem);
 }
 
 /// Says who can read the relay's tables, tries the existing rows, and names the next step.
@@ -145,6 +179,8 @@ async fn finish(settings: &Settings) -> Result<(), SetupError> {
     warnings.extend(checks::exposed_outboxes(&context).await?);
     warnings.extend(checks::shared_ids(&context).await?);
     warnings.extend(checks::marker_indexes(&context).await?);
+    warnings.extend(checks::failing_dumps(&context).await?);
+    warnings.extend(checks::functions_of_relay(&context).await?);
     let mut notes = Vec::new();
     for finding in &context.trial().await.findings {
         match finding.severity {

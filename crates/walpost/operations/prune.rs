@@ -23,7 +23,7 @@ use walpost_core::continuity::OpenGap;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::Diagnostic;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
+use walpost_core::problem::hint::{Hint, role_argument};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
@@ -218,25 +218,30 @@ async fn open(
     request: Request<'_>,
 ) -> Result<Readable, SetupError> {
     let readable = tables::open(sql, settings, outbox, publications, request.by).await?;
-    require_delete(sql, outbox).await?;
+    require_delete(sql, settings, outbox).await?;
     if !request.older_than.is_zero() {
         readable.require_time()?;
     }
     Ok(readable)
 }
 
-async fn require_delete(sql: &sql::Session, outbox: &Outbox) -> Result<(), SetupError> {
+async fn require_delete(sql: &sql::Session, settings: &Settings, outbox: &Outbox) -> Result<(), SetupError> {
     let Some(access) = repair::outbox(sql, &outbox.table).await? else { return Ok(()) };
     if may_delete(sql, access.id).await? {
         return Ok(());
     }
-    let (table, role) = (quote_table(&outbox.table), quote_identifier(&inspect::role(sql).await?.name));
-    let message = format!(
-        "[outbox_delete_denied] the role cannot delete the rows of {}; as the owner, run: GRANT DELETE ON {table} TO \
-         {role}",
-        outbox.table
-    );
-    Err(CommandError::with_message(Exit::SourceRefused, message).into())
+    let role = inspect::role(sql).await?.name;
+    let hint = match settings.pattern_of(&outbox.table) {
+        // `init` grants nothing on the tables of a pattern.
+        Some(_) => {
+            let role = quote_identifier(&role);
+            Hint::new("as the owner, run: ").sql(format!("GRANT DELETE ON {} TO {role}", quote_table(&outbox.table)))
+        }
+        None => Hint::as_owner(format!("init --with-prune --grant-to {}", role_argument(&role))),
+    };
+    let what = format!("the role cannot delete the rows of {}", outbox.table);
+    Err(CommandError::because(Exit::SourceRefused, Diagnostic::new(codes::OUTBOX_DELETE_DENIED, what).hint(hint))
+        .into())
 }
 
 fn cascade_error(table: &TableName) -> SetupError {

@@ -16,7 +16,7 @@ use walpost_postgres::poll::old_snapshot::old_snapshot;
 use super::standbys::{IdleSlots, Standbys};
 use crate::checks::{self, Check, Context, Kind, Server, User};
 use crate::config::Settings;
-use crate::operations::reconfiguring::observed::{self, Counters};
+use crate::operations::reconfiguring::removals::{self, Counters};
 use crate::operations::setting_up::polled::Polled;
 use crate::telemetry::events;
 use crate::telemetry::findings::is_raised;
@@ -166,7 +166,7 @@ impl Checker {
             let holder = old_snapshot(sql, &table).await?;
             self.status.measurements().old_snapshot = holder;
             Counters::advance(sql, polled, true).await?;
-            observed::store_delete_limit(sql, settings, &table, true).await?;
+            removals::store_delete_limit(sql, settings, &table, true).await?;
         }
         Ok(())
     }

@@ -5,7 +5,9 @@ use walpost_testkit::relay::Says as _;
 use super::agreement::use_own_role;
 use super::changes::{assert_quiet, suggested_sql};
 use super::{shop_and_receiver, start};
+use crate::support::events::stop;
 use crate::support::rig::{LIMIT, eventually, while_locked};
+use crate::support::shop::Shop;
 
 /// Leaves only the statistics, as for a table that walpost has not created.
 pub(super) const DROP_TRIGGERS: &str = "DROP FUNCTION IF EXISTS walpost.record_removed_rows CASCADE";
@@ -116,6 +118,75 @@ fn without_triggers_a_truncation_is_reported_and_a_rewrite_is_not() {
     shop.write(120, "n");
     shop.call("run --drain").assert_success();
     assert!(shop.call("status").output.says(&format!("{LOSS} … truncated")));
+    shop.rig.sql(&suggested_sql(&shop, "UPDATE walpost.publisher"));
+    assert_quiet(&shop, LOSS);
+}
+
+/// Lets the first of these rows fail, and parks the others behind it.
+fn block_key(shop: &Shop, key: &str, rows: u32) {
+    shop.rig.sql(&format!(
+        "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, status)
+         SELECT 'order', '{key}', 'Changed', '1', CASE WHEN n = 1 THEN 'dead' ELSE 'pending' END
+         FROM generate_series(1, {rows}) AS n"
+    ));
+    let listed = "SELECT coalesce(jsonb_array_length(observed #> '{watched_rows_1,ids}'), 0) FROM walpost.publisher";
+    eventually("the list of the blocked rows", || shop.rig.value(listed) == rows.to_string());
+}
+
+#[test]
+#[ignore = "slow: runs many commands"]
+fn without_triggers_removed_failed_and_parked_rows_fail_status_until_dismissed() {
+    let (shop, _receiver) = shop_and_receiver("poll");
+    shop.rig.sql(DROP_TRIGGERS);
+    let relay = start(&shop);
+    block_key(&shop, "42", 3);
+    shop.rig.sql("DELETE FROM outbox");
+    shop.call("status").assert_said(10, &[&format!("{LOSS} … at least 3")]);
+    stop(relay);
+    let _relay = start(&shop);
+    shop.call("status").assert_said(10, &[&format!("{LOSS} … at least 3")]);
+    shop.rig.sql(&suggested_sql(&shop, "UPDATE walpost.publisher"));
+    assert_quiet(&shop, LOSS);
+}
+
+#[test]
+#[ignore = "slow: runs many commands"]
+fn without_triggers_rows_that_were_sent_or_dropped_after_a_failure_are_no_loss() {
+    let (shop, _receiver) = shop_and_receiver("poll");
+    shop.rig.sql(DROP_TRIGGERS);
+    let _relay = start(&shop);
+    block_key(&shop, "42", 30);
+    shop.call("dlq drop --id 1 --yes").assert_success();
+    eventually("the released rows", || {
+        shop.rig.sql("DELETE FROM outbox WHERE status = 'sent'");
+        shop.rig.value("SELECT count(*) FROM outbox") == "0"
+    });
+    block_key(&shop, "43", 30);
+    shop.call("dlq erase --key 43 --yes").assert_success();
+    let deletes = "SELECT pg_stat_get_tuples_deleted('outbox'::regclass)";
+    eventually("the statistics", || shop.rig.value(deletes) == "60");
+    assert_quiet(&shop, LOSS);
+}
+
+/// The stored counters have the marks of a burst without its inserts, as version 0.6.0 could leave them.
+#[test]
+#[ignore = "slow: waits for the statistics"]
+fn its_own_prune_is_never_a_loss_and_an_estimate_can_be_dismissed() {
+    let (shop, _receiver) = shop_and_receiver("poll");
+    shop.rig.sql(DROP_TRIGGERS);
+    let deletes = "SELECT pg_stat_get_tuples_deleted('outbox'::regclass)";
+    shop.call("run --drain").assert_success();
+    shop.write(300, "n");
+    shop.call("run --drain").assert_success();
+    shop.rig.sql("UPDATE walpost.publisher SET observed = jsonb_set(observed, '{counters,updates}', '300')");
+    shop.call("prune --older-than published --yes").assert_success();
+    eventually("the statistics", || shop.rig.value(deletes) == "300");
+    assert_quiet(&shop, LOSS);
+
+    shop.write(50, "n");
+    shop.rig.sql("DELETE FROM outbox");
+    eventually("the statistics", || shop.rig.value(deletes) == "350");
+    assert!(shop.call("status").output.says(&format!("{LOSS} … estimate")));
     shop.rig.sql(&suggested_sql(&shop, "UPDATE walpost.publisher"));
     assert_quiet(&shop, LOSS);
 }

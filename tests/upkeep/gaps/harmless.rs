@@ -7,7 +7,7 @@ use walpost_testkit::relay::{Says as _, toml_string};
 use super::{ERROR, JOIN, MISS, SAME_OPTIONS, WARNING, add, alarm, arrivals, begin, change, plain};
 use crate::support::events::{call, counts, stop};
 use crate::support::manual::{blocks, read};
-use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::rig::{LIMIT, Rig, eventually, while_locked};
 use crate::support::shell::section;
 
 const OWN_PUBLICATION: &str = "CREATE PUBLICATION own FOR TABLE events WITH (publish = 'insert')";
@@ -157,4 +157,29 @@ fn rows_that_were_written_again_are_not_missing_if_the_broker_has_removed_record
         call(&rig, "reconcile --gap --publish-missing --yes");
         assert_eq!(arrivals(&rig, "expired"), 0, "{rewrite:?}");
     }
+}
+
+#[test]
+#[ignore = "slow: waits for the relay's check"]
+fn a_concurrent_detach_that_waits_for_a_reader_is_no_gap() {
+    let mut rig = Rig::empty("gap_detach");
+    rig.sql(
+        "CREATE TABLE events (id uuid DEFAULT gen_random_uuid(), aggregateid text, payload text)
+             PARTITION BY LIST (aggregateid);
+         CREATE TABLE old (LIKE events); ALTER TABLE events ATTACH PARTITION old FOR VALUES IN ('first');
+         CREATE TABLE new (LIKE events); ALTER TABLE events ATTACH PARTITION new FOR VALUES IN ('later')",
+    );
+    rig.add_table("public.events", "events", &[]);
+    let rig = begin(rig);
+    // The reader outlasts the timeout, which leaves the detach pending.
+    while_locked(&rig.database, "LOCK TABLE events IN ACCESS SHARE MODE", || {
+        let detach = "SET statement_timeout = '1s'; ALTER TABLE events DETACH PARTITION old CONCURRENTLY";
+        assert!(rig.database.psql(detach).is_err());
+    });
+    assert_eq!(rig.value("SELECT count(*) FROM pg_inherits WHERE inhdetachpending"), "1");
+    add(&rig, "later");
+    rig.catch_up();
+    rig.sql("ALTER TABLE events DETACH PARTITION old FINALIZE; DROP TABLE old");
+    rig.catch_up();
+    assert_eq!((arrivals(&rig, "later"), alarm(&rig)), (1, None));
 }

@@ -38,7 +38,11 @@ section! {
         Advice::reason(Severity::Error, "The DLQ store does not respond", "events-are-late",
             "End the session that locks `walpost.dead_letter`. If the DLQ is a topic, run `walpost check`.");
     DLQ_TABLE_MISSING = "dlq_table_missing" (Lasting): "`walpost.dead_letter` does not exist. Run `walpost init`.";
-    DLQ_TABLE_DENIED = "dlq_table_denied" (Lasting): "The role lacks privileges on `walpost.dead_letter`. Grant them.";
+    DLQ_TABLE_DENIED = "dlq_table_denied" (Lasting):
+        "The role lacks privileges on `walpost.dead_letter`. Run `walpost init --grant-to ROLE` as the owner.";
+    DLQ_TABLE_RECREATED = "dlq_table_recreated" (Passing):
+        "walpost's tables were created for a slot that has been read before. If they were dropped, \
+         [send the failed and deferred events again](migrations.md#if-the-tables-were-dropped).";
     DLQ_EXPOSED = "dlq_exposed" (Lasting):
         "A role can read the dead letters of [another service](security.md#two-services-in-one-database). Run the \
          printed SQL.";

@@ -98,7 +98,10 @@ section! {
         "The record's timestamp decides the age of a row, although the table has an insert time. Set `outbox.time_column`.";
     TIME_COLUMN_INVALID = "time_column_invalid" (Lasting):
         "The named time column is missing or not a timestamp. Choose another.";
-    OUTBOX_DELETE_DENIED = "outbox_delete_denied": "The role lacks `DELETE` on the outbox. Run the printed GRANT.";
+    OUTBOX_DELETE_DENIED = "outbox_delete_denied":
+        "The role lacks `DELETE` on the outbox. Run `walpost init --with-prune --grant-to ROLE` as the owner.";
+    OUTBOX_NEVER_CLEANED = "outbox_never_cleaned":
+        "Old rows pile up, because nothing removes them. [Set a retention](retention.md), unless you need them.";
     OUTBOX_EXISTS = "outbox_exists": "`--partitioned` applies only to a table that `init` creates.";
     OUTBOX_ID_RANDOM = "outbox_id_random":
         "Random IDs make each insert into a large table write a whole index page to the WAL. Run the printed SQL.";

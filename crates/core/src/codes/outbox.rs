@@ -116,7 +116,8 @@ section! {
     OUTBOX_UPDATE_MOVES_ROW = "outbox_update_moves_row" (Lasting):
         "An update that moves a row to another partition publishes it again. Do not update the partition key.";
     OUTBOX_DELETES_PUBLISHED = "outbox_deletes_published": "The publication sends deletes, which the relay ignores.";
-    OUTBOX_SELECT_DENIED = "outbox_select_denied" (Lasting): "The role lacks `SELECT` on the outbox.";
+    OUTBOX_SELECT_DENIED = "outbox_select_denied" (Lasting):
+        "The role cannot read the outbox. Run `walpost init --grant-to ROLE` as the owner.";
     OUTBOX_KEY_MISSING = "outbox_key_missing" (Lasting):
         "`dead_letter.keep = \"reference\"` needs a replica identity key.";
     OUTBOX_KEY_NOT_PUBLISHED = "outbox_key_not_published" (Lasting):

@@ -13,7 +13,7 @@ section! {
     LEASE_TABLE_DENIED = "lease_table_denied" (Lasting):
         "The role lacks privileges on the lease tables. Run `walpost init --grant-to ROLE` as their owner.";
     OUTBOX_UPDATE_DENIED = "outbox_update_denied" (Lasting):
-        "The role cannot read and change all rows of the outbox. Run the printed statement.";
+        "The role cannot read and change all rows of the outbox. Follow the hint.";
     POLL_NOT_SET_UP = "poll_not_set_up" (Lasting): "Columns, indexes or lease tables are missing. Run `walpost init`.";
     POLL_STATE_LOST = "poll_state_lost" (Lasting):
         "A migration has dropped or renamed a state column. [Restore it](polling.md#dropped-columns).";
@@ -29,7 +29,7 @@ section! {
         "The time that marks published rows is before 1971, so the relay neither publishes nor prunes them. Set it \
          to NULL.";
     POLL_INDEX_UNUSED = "poll_index_unused" (Lasting):
-        "The indexes were built for other settings. Drop them, and run `walpost init`.";
+        "The indexes were built for other settings. Run `walpost init --grant-to ROLE` as the table's owner.";
     POLL_OLD_SNAPSHOT = "poll_old_snapshot" (Lasting):
         "An old snapshot slows each read. End its holder if events are late.";
     POLL_ID_ORDER = "poll_id_order" (Lasting):
@@ -79,7 +79,8 @@ section! {
     POLL_ROWS_DELETED = "poll_rows_deleted" (Lasting):
         "Rows are deleted before the relay has published them. Stop deleting them, or use WAL mode.";
     POLL_TRIGGERS_OMITTED = "poll_triggers_omitted":
-        "The new table has no triggers for removed rows, so walpost uses the statistics instead.";
+        "The table has no triggers for removed rows, so walpost \
+         [estimates those](polling-details.md#how-removed-rows-are-detected).";
     POLL_ROWS_CASCADE = "poll_rows_cascade" (Lasting):
         "A foreign key with `ON DELETE CASCADE` can delete unsent rows. Drop it, or make it `ON DELETE SET NULL`.";
     POLL_DUE_TIME_UNUSED = "poll_due_time_unused" (Lasting):

@@ -137,5 +137,13 @@ section! {
     FOREIGN_CODE = "foreign_code" (Lasting):
         "Another role's [trigger or rule](database.md#who-owns-what) would run as an administrator. Use another role.";
     OWNER_LACKS_ACCESS = "owner_lacks_access": "The application's owner cannot dump the new tables. Run the printed SQL.";
+    BACKUP_LACKS_ACCESS = "backup_lacks_access" (Lasting):
+        "A role that seems to make [backups](migrations.md#back-up-the-database) cannot read the relay's tables. Run \
+         the printed SQL.";
+    TABLES_OF_OTHER_ROLE = "tables_of_other_role":
+        "Another role owns the relay's tables. [Hand them over](migrations.md#replace-the-relays-role) before you \
+         drop it.";
+    FUNCTION_OF_OTHER_ROLE = "function_of_other_role" (Lasting):
+        "The relay's role owns a function that the application runs. Run the printed SQL.";
     ROLE_MISSING = "role_missing": "The role named by `--grant-to` does not exist. Create it.";
 }

@@ -50,9 +50,11 @@ impl Backlog {
 
     /// Returns why the outbox's entries may miss rows of the backlog. One entry that has all rows is enough.
     pub(super) fn late_entry(&self, outbox: &OutboxFacts) -> Option<LateEntry> {
+        // However far another slot holds the backlog's start back, no row is older than its table.
+        let first_xid = self.birth_of(outbox).map_or(self.xid, |birth| self.xid.max(birth + 1));
         let mut mildest = None;
         for entry in &outbox.entries {
-            let change = self.change_since(entry, self.xid)?;
+            let change = self.change_since(entry, first_xid)?;
             mildest = Some(mildest.map_or(change, |earlier| change.min(earlier)));
         }
         mildest

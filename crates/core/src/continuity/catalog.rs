@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Backlog, Period, PublicationEntry};
+use super::{Backlog, Origin, Period, PublicationEntry};
 use crate::table::TableName;
 use crate::time::Timestamp;
 
@@ -61,6 +61,8 @@ pub struct OutboxFacts {
     pub setup: Setup,
     /// What "published" means for its ranges: the sink type, the ID column and the row filter.
     pub scope: String,
+    /// How it came to be, if the plan [needs that](super::needs_origin).
+    pub origin: Option<Origin>,
     /// The costly facts, if it [needs them](super::needs_details).
     pub details: Details,
 }
@@ -146,6 +148,7 @@ impl OutboxFacts {
             deletes: 0,
             setup: Setup::default(),
             scope: String::new(),
+            origin: None,
             details: Details::default(),
         }
     }

@@ -50,6 +50,14 @@ pub enum Change {
     Rewritten,
     /// A partition has left it and returned.
     Reattached,
+    /// The table is as old as its membership, and had rows before the slot existed.
+    BeforeSlot,
+    /// The same may be true, and walpost could not read the slot or the table to find out.
+    MaybeBeforeSlot,
+    /// The slot could not be read, and was replaced.
+    SlotUnreadable,
+    /// The relay's tables were dropped, with the dead letters in them.
+    RecordsLost,
     /// Another version of walpost has recorded the gap.
     #[default]
     #[serde(other)]
@@ -61,9 +69,13 @@ impl Change {
     #[must_use]
     pub fn certainty(self) -> Certainty {
         match self {
-            Self::PublicationAltered | Self::NewerThanBacklog | Self::Moved | Self::Rewritten | Self::Reattached => {
-                Certainty::Possible
-            }
+            Self::PublicationAltered
+            | Self::NewerThanBacklog
+            | Self::Moved
+            | Self::Rewritten
+            | Self::Reattached
+            | Self::MaybeBeforeSlot
+            | Self::RecordsLost => Certainty::Possible,
             _ => Certainty::Probable,
         }
     }

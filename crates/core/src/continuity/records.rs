@@ -63,6 +63,15 @@ impl PublicationEntry {
         format!("{publication}/{writer}/{relation}/{members}/{restriction}")
     }
 
+    /// Returns whether the publication has the options that walpost gives its own: only inserts, under the name of the
+    /// root table. Those of other programs usually have PostgreSQL's defaults.
+    #[must_use]
+    pub fn has_own_options(&self) -> bool {
+        let Ok(columns) = serde_json::from_str::<serde_json::Value>(&self.settings) else { return false };
+        let is_set = |name: &str| columns.get(name).and_then(serde_json::Value::as_bool) == Some(true);
+        is_set("pubviaroot") && !is_set("pubupdate") && !is_set("pubdelete")
+    }
+
     /// Returns the name that the publication had when the entry was read.
     #[must_use]
     pub fn publication_name(&self) -> Option<String> {

@@ -274,3 +274,57 @@ fn a_check_stores_the_storage_of_a_leaf_only_if_it_has_changed() {
     let writes = plan(&world.records, &catalog, check).writes;
     assert!(writes.iter().any(|write| matches!(write, Write::WatchStorage { storage: 0, .. })), "{writes:?}");
 }
+
+/// Returns a first start, with a table whose migration has also published it, and which had a row before the slot.
+fn migrated_with_a_row() -> (Records, CatalogFacts) {
+    let world = World::without_records();
+    let mut catalog = world.catalog();
+    let backlog = catalog.backlog.as_mut().unwrap();
+    backlog.xid = 500;
+    for xid in backlog.publications.values_mut().chain(backlog.members.values_mut()) {
+        *xid = 100;
+    }
+    let origin = Origin { created_xid: 100, oldest_row_xid: Some(200), may_have_had_rows: true, ..Origin::default() };
+    catalog.outboxes[0].origin = Some(origin);
+    (world.records, catalog)
+}
+
+#[test]
+fn first_rows_are_a_gap_unless_something_may_have_published_them() {
+    type Variation = fn(&mut Origin);
+    let cases: [(&str, Variation, Option<Change>); 10] = [
+        ("a row before the slot", |_| {}, Some(Change::BeforeSlot)),
+        ("no row", |origin| origin.may_have_had_rows = false, None),
+        ("an older table", |origin| origin.created_xid = 50, None),
+        ("marked rows", |origin| origin.has_updates = true, None),
+        ("an earlier relay", |origin| origin.has_had_relay = true, None),
+        ("a backfill", |origin| origin.has_backfill = true, None),
+        ("a handover", |origin| origin.is_own_slot_read = true, None),
+        ("a slot that cannot be copied", |origin| origin.oldest_row_xid = Some(600), Some(Change::MaybeBeforeSlot)),
+        (
+            "a newer row that the slot lacks",
+            |origin| *origin = Origin { oldest_row_xid: Some(600), first_rows: FirstRows::BeforeSlot, ..*origin },
+            Some(Change::BeforeSlot),
+        ),
+        (
+            "a newer row that the slot has",
+            |origin| *origin = Origin { oldest_row_xid: Some(600), first_rows: FirstRows::InSlot, ..*origin },
+            None,
+        ),
+    ];
+    for (case, vary, expected) in cases {
+        let (records, mut catalog) = migrated_with_a_row();
+        vary(catalog.outboxes[0].origin.as_mut().unwrap());
+        for occasion in [Occasion::NewSlot, Occasion::FirstStart] {
+            let gaps = plan(&records, &catalog, occasion).gaps;
+            assert_eq!(gaps.first().map(|open| open.gap.details.change), expected, "{case}");
+        }
+    }
+}
+
+#[test]
+fn an_upgrade_finds_no_first_rows() {
+    let (mut records, catalog) = migrated_with_a_row();
+    records.last_commit = Some(catalog.read_at.time);
+    assert_eq!(plan(&records, &catalog, Occasion::FirstStart).gaps, []);
+}

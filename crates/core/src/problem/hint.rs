@@ -22,6 +22,13 @@ pub fn command(arguments: &str) -> String {
     format!("walpost {arguments}{}", CONFIG_OPTION.get().map_or("", String::as_str))
 }
 
+/// Returns a role's name as the value of `--grant-to` in a shell.
+#[must_use]
+pub fn role_argument(name: &str) -> String {
+    let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
+    if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
+}
+
 /// Prose, and the commands and statements that it suggests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hint(Vec<Part>);
@@ -49,6 +56,17 @@ impl Hint {
     /// Returns the hint to run a walpost command.
     pub fn run(arguments: impl Into<String>) -> Self {
         Self::new("run: ").walpost(arguments)
+    }
+
+    /// Returns the hint to run the one command that repairs a relay's tables, grants and indexes.
+    #[must_use]
+    pub fn grant_to(role: &str) -> Self {
+        Self::as_owner(format!("init --grant-to {}", role_argument(role)))
+    }
+
+    /// Returns the hint to run a walpost command as the outbox's owner.
+    pub fn as_owner(arguments: impl Into<String>) -> Self {
+        Self::new("with the owner's URL in WALPOST_SOURCE__URL, run: ").walpost(arguments)
     }
 
     /// Appends prose.

@@ -172,7 +172,17 @@ pub fn no_replication(role: &Role) -> Option<Finding> {
 }
 
 fn role(inspection: &Inspection, found: &mut Vec<Finding>) {
-    if let Some(finding) = no_replication(&inspection.role) {
+    if let Some(mut finding) = no_replication(&inspection.role) {
+        // With REPLICATION, the application could decode every table of the server.
+        if inspection.tables.iter().any(|table| table.found.as_ref().is_some_and(|table| table.is_owned)) {
+            finding.hint = Hint::new(
+                "this role owns the outbox, so name the relay's own role in source.url instead. If there is none yet, \
+                 create it with: ",
+            )
+            .sql("CREATE ROLE walpost LOGIN REPLICATION PASSWORD '…'")
+            .text(", and then, ")
+            .append(Hint::grant_to("walpost"));
+        }
         found.push(finding);
     } else if let Some(error) = &inspection.replication_refused {
         let remedy = error.remedy().unwrap_or(
@@ -196,8 +206,14 @@ fn dead_letter_table(inspection: &Inspection, subject: &Subject, found: &mut Vec
     }
     let Some(table) = &inspection.dead_letter_table else {
         let message = "the table does not exist, so rows cannot be dead-lettered";
-        let remedy =
+        let mut remedy =
             Hint::run("init").text("; to stop at a bad row instead, set on_bad_row = \"stop\" under [dead_letter]");
+        if inspection.slot.is_some() {
+            remedy = remedy
+                .text(". If the table was dropped, its failed and deferred events went with it")
+                .text(". To send those again, run: ")
+                .walpost("replay --since TIME --include-unproven");
+        }
         found.push(Finding::error(codes::DLQ_TABLE_MISSING, NAME, message, remedy));
         return;
     };
@@ -210,11 +226,7 @@ fn denied(code: Code, name: &str, table: &OwnTable, role: &Role) -> Option<Findi
         return None;
     }
     let message = format!("the role \"{}\" cannot read and write the table", role.name);
-    let role = quote_identifier(&role.name);
-    let remedy = Hint::new("as the owner, run: ").sql(format!(
-        "GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO {role}"
-    ));
-    Some(Finding::error(code, name, message, remedy))
+    Some(Finding::error(code, name, message, Hint::grant_to(&role.name)))
 }
 
 /// Reports an outbox whose rows the stream would silently skip. The relay must then refuse to start, or its position

@@ -47,7 +47,7 @@ use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, TE
 use crate::client::error::{Error, Phase};
 use crate::client::protection::Protection;
 
-type Parameter<'a> = &'a (dyn ToSql + Sync);
+pub(crate) type Parameter<'a> = &'a (dyn ToSql + Sync);
 
 /// How long the client waits for a response after the statement timeout.
 const RESPONSE_GRACE: Duration = Duration::from_secs(5);

@@ -2,7 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use tokio_postgres::Row;
-use walpost_core::continuity::{Period, Records};
+use walpost_core::continuity::{Entries, Period, Records};
 
 use super::{DELETES, ENTRIES, FORMAT_VERSION};
 use crate::client::error::Error;
@@ -10,8 +10,8 @@ use crate::client::identifier::{SlotName, quote_literal};
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field, lsn, table_name};
 use crate::objects::RelayTable;
-use crate::own_records::horizon;
 use crate::own_records::outbox_records::OutboxRecords;
+use crate::own_records::{horizon, publisher};
 use crate::retention::stored_ranges::stored_ranges;
 
 const PERIODS: &str = "
@@ -76,6 +76,21 @@ impl<'a> RecordStore<'a> {
     /// Returns whether nobody has changed the records since they were read.
     pub async fn is_current(self, stored: &Stored) -> Result<bool, Error> {
         self.session.query_value(&format!("SELECT {}", stored.is_unchanged), &[]).await
+    }
+
+    /// Returns the stored entries, without the other records.
+    pub async fn entries(self) -> Result<Option<Entries>, Error> {
+        publisher::observed(self.session, &publisher::slot_source(self.slot), ENTRIES).await
+    }
+
+    /// Returns whether a relay has started with the slot, or setup has stored the entries for it.
+    pub async fn knows_slot(self) -> Result<bool, Error> {
+        let query = format!(
+            "SELECT EXISTS (SELECT FROM walpost.publisher
+                            WHERE source = $1 AND (format_version > 0 OR jsonb_exists(observed, '{ENTRIES}')))"
+        );
+        Ok(RelayTable::Publisher.is_usable(self.session).await?
+            && self.session.query_value(&query, &[&publisher::slot_source(self.slot)]).await?)
     }
 
     /// Reads the relay's horizon, whichever server it is from.

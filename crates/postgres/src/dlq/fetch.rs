@@ -95,6 +95,7 @@ impl RowReader {
             }),
             Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => {
                 let role = quote_identifier(self.connection.with_current_login().user());
+                // `init --grant-to` would not help with a table of a pattern, or one that the file no longer lists.
                 Ok(Some(Err(format!("{error}; run: GRANT SELECT ON {} TO {role}", quote_table(table)))))
             }
             Err(error) if is_refusal(&error) => Ok(Some(Err(error.to_string()))),

@@ -17,10 +17,11 @@ use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
 use crate::client::error::Error;
-use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
+use crate::client::identifier::{SlotName, do_block, quote_literal};
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field, table_name};
 use crate::objects::RelayTable;
+use crate::poll::sql::oid_of;
 use crate::xid::NEXT;
 
 const FORMAT_VERSION: i32 = 1;
@@ -257,8 +258,8 @@ EXCEPTION WHEN insufficient_privilege THEN
 
 fn values_of(outbox: &Outbox) -> String {
     let member = quote_literal(&member_name(&outbox.table));
-    let relation = quote_literal(&quote_table(&outbox.table));
-    format!("({member}, to_regclass({relation}), {})", fields_of(outbox))
+    // Unlike `to_regclass`, this needs no privilege on the schema.
+    format!("({member}, {}::regclass, {})", oid_of(&outbox.table), fields_of(outbox))
 }
 
 fn fields_of(outbox: &Outbox) -> String {

@@ -8,8 +8,9 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
-use super::PolledTable;
 use super::sql::{Sql, oid_of, with_partitions};
+use super::{PolledTable, indexes};
+use crate::admin::inspect;
 use crate::admin::sessions::on_standby;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
@@ -61,10 +62,12 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
 /// Returns what slows the reads, or makes rows miss their time or their relay.
 async fn operating_hazards(session: &Session, table: &PolledTable, subject: &str) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
-    if !uses_indexes(session, table).await? {
+    if !indexes::unfit(session, &table.sql).await?.is_empty() {
         let message = "the indexes were built for other settings, so each read scans the table";
-        let remedy =
-            Hint::new("stop all instances, drop the indexes whose names contain _walpost_, and run: ").walpost("init");
+        let role = inspect::role(session).await?.name;
+        // The role of an observer must not get the relay's privileges.
+        let repair = if session.is_observer() { Hint::as_owner("init") } else { Hint::grant_to(&role) };
+        let remedy = Hint::new("give all instances these settings. Then, ").append(repair);
         findings.push(Finding::warning(codes::POLL_INDEX_UNUSED, subject, message, remedy));
     }
 
@@ -165,20 +168,6 @@ async fn abandoned_tables(session: &Session, table: &PolledTable) -> Result<Vec<
         }
     }
     Ok(abandoned)
-}
-
-/// Asks the planner, for which the indexes of the ready and the blocking rows are the only ways to avoid a sort.
-async fn uses_indexes(session: &Session, table: &PolledTable) -> Result<bool, Error> {
-    let Sql { table, bucket, key, is_ready, may_block, columns, .. } = &table.sql;
-    let id = &columns.id;
-    let explain = format!(
-        "SET LOCAL enable_sort = off;
-         EXPLAIN SELECT FROM {table} WHERE {is_ready} ORDER BY {bucket}, {id} LIMIT 1;
-         EXPLAIN SELECT FROM {table} WHERE {may_block} ORDER BY {key}, {id} LIMIT 1"
-    );
-    let plan = session.text_rows(&explain).await?;
-    // The line for the order of several partitions starts with "Sort Key".
-    Ok(!plan.iter().filter_map(|row| row.text(0)).any(|line| line.contains("->  Sort ")))
 }
 
 async fn has_undated_schedule(session: &Session, table: &PolledTable) -> Result<bool, Error> {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::lease::is_fresh;
 use super::sql::{after, oid_of};
-use super::{Instance, PolledTable};
+use super::{Instance, PolledTable, indexes};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, TextRow};
@@ -105,7 +105,7 @@ impl SharedSettings {
                  INSERT INTO walpost.poller (outbox, instance, expires_at, settings)
                  SELECT {outbox}, {me}, {expiry}, ours
                  FROM jsonb_build_object('version', {VERSION}, 'table_oid', {}::int8,
-                                         'shared', {}, 'profile', {}::jsonb)
+                                         'shared', {}, 'profile', {}::jsonb, 'indexes', '{}')
                      AS ours
                  WHERE NOT EXISTS (TABLE other) AND NOT EXISTS (
                      SELECT FROM walpost.poller
@@ -117,7 +117,8 @@ impl SharedSettings {
             self.conflict_query(table, &is_new(table, me)),
             oid_of(&table.outbox.table),
             self.as_jsonb(),
-            quote_literal(&self.profile)
+            quote_literal(&self.profile),
+            indexes::fingerprint(&table.sql)
         )
     }
 

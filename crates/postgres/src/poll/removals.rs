@@ -11,9 +11,12 @@ use super::PolledTable;
 use super::sql::{Sql, oid_of};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
-use crate::client::sql::{Session, field};
+use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 use crate::objects::RelayTable;
 use crate::own_records::statistics::RESET_AT;
+
+/// The name of the observation with the [limit](DeleteSurplus::limit). It is part of a stored format.
+pub const DELETE_LIMIT: &str = "delete_limit_1";
 
 /// The sent rows of a larger table are estimated instead of counted.
 const MAX_COUNTED_BYTES: u64 = 64 << 20;
@@ -54,6 +57,25 @@ impl DeleteSurplus {
         let sent: i64 = session.query_value(&query, &[]).await?;
         Ok(Self { rows: self.rows + sent, ..self })
     }
+}
+
+/// Lowers a stored limit by updates that marked no row as sent, or raises it by walpost's own deletes of unsent rows.
+///
+/// # Errors
+/// The session has ended, or the table is locked.
+pub async fn shift_limit(session: &Session, table: &PolledTable, rows: i64) -> Result<(), Error> {
+    if !RelayTable::Publisher.is_usable(session).await? {
+        return Ok(());
+    }
+    let path = format!("'{{{DELETE_LIMIT},rows}}'");
+    let update = format!(
+        "{BACKGROUND_WRITE};
+         UPDATE walpost.publisher
+         SET observed = jsonb_set(observed, {path}, to_jsonb((observed #>> {path})::int8 + {rows}))
+         WHERE source = {} AND observed #> {path} IS NOT NULL",
+        quote_literal(&format!("table {}", table.outbox.table))
+    );
+    session.execute_batch(&update).await
 }
 
 /// Returns the number of the table's file, which a `TRUNCATE` or a rewrite changes. A partitioned table has none.

@@ -282,7 +282,7 @@ impl State {
             Some(Kind::Boolean) => (format!("{flag} IS NOT TRUE"), "true".to_owned(), "false"),
             _ => (format!("{flag} IS NULL"), now(name), "NULL"),
         };
-        // The status of a sent row is pending, so that clearing the flag publishes the row again.
+        // A sent row has the same status as a pending one, so that clearing the flag publishes the row again.
         let mut set_sent = format!("{set_pending}, {flag} = {set}");
         if flag != sent_at {
             set_sent = format!("{set_sent}, {set_time}");

@@ -23,13 +23,17 @@ use crate::xid;
 // All of them update the TOAST table's row in pg_class, which GRANT and most other changes of the table do not.
 // A table that a publication lists by name cannot be made unlogged.
 //
+// DETACH PARTITION CONCURRENTLY updates a partition's link before it waits for the readers. That cannot be undone, so
+// such a partition has already left its table.
+//
 // Each lookup is a subquery with OFFSET or LIMIT, because the planner would otherwise read whole catalogs for a join.
 const LEAVES: &str = "
 WITH RECURSIVE tree(oid) AS (
     SELECT c.oid FROM pg_class c
     WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text::name) AND c.relname = $2::text::name
     UNION ALL
-    SELECT child.inhrelid FROM tree, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = tree.oid OFFSET 0) AS child
+    SELECT child.inhrelid FROM tree,
+        LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = tree.oid AND NOT inhdetachpending OFFSET 0) AS child
     WHERE (SELECT relispartition FROM pg_class WHERE oid = child.inhrelid)
 ), link(leaf, parent, writer, is_attached) AS (
     SELECT oid, oid, NULL::xid, false FROM tree

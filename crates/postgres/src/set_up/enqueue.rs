@@ -9,6 +9,7 @@ use walpost_core::router::outbox::Outbox;
 
 use self::insert::Insert;
 use super::polled_table::NewTable;
+use super::step::without_semicolon;
 use super::{Action, Step, WantedEnqueue, reference_table};
 use crate::admin::inspect::Table;
 use crate::client::identifier::{do_block, quote_literal, quote_table};
@@ -117,9 +118,32 @@ pub(super) fn sql(outbox: &Outbox, columns: &Columns<'_>, schedule: &str) -> Res
 }
 
 /// Like [`sql`], for a table that was not read. The SQL fails unless the columns' types need no cast.
-pub(super) fn assuming(wanted: &WantedEnqueue, polled: Option<NewTable>) -> Result<String, Finding> {
+pub(super) fn assuming(wanted: &WantedEnqueue, polled: Option<NewTable>, is_polling: bool) -> Result<String, Finding> {
+    let mut columns = Columns::assumed(wanted, polled);
+    let without_schedule = verified_installation(wanted, &columns)?;
+    if !is_polling || columns.has(&wanted.schedule) {
+        return Ok(without_schedule);
+    }
+    // An existing table has that column only if it was created for poll mode, or once `init` has added it.
+    columns.added.push(&wanted.schedule);
+    let statements = format!(
+        "IF EXISTS (SELECT FROM pg_attribute
+           WHERE attrelid = {}::regclass AND attname = {} AND atttypid = 'timestamptz'::regtype) THEN
+{};
+ELSE
+{};
+END IF",
+        quote_literal(&quote_table(&wanted.outbox.table)),
+        quote_literal(&wanted.schedule),
+        without_semicolon(&verified_installation(wanted, &columns)?),
+        without_semicolon(&without_schedule)
+    );
+    Ok(do_block("", &statements))
+}
+
+fn verified_installation(wanted: &WantedEnqueue, columns: &Columns<'_>) -> Result<String, Finding> {
     let outbox = &wanted.outbox;
-    let insert = Insert::new(outbox, &Columns::assumed(wanted, polled), &wanted.schedule)?;
+    let insert = Insert::new(outbox, columns, &wanted.schedule)?;
     let mut rows = Vec::new();
     for (argument, column) in &insert.columns {
         let types = match *argument {

@@ -2,6 +2,7 @@
 
 pub(super) mod owners;
 pub(super) mod polled;
+pub(super) mod privileges;
 pub(super) mod schema;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use walpost_core::wal::startup::SlotState;
 
 use self::owners::Owners;
 use self::polled::PolledFacts;
+use self::privileges::Privileges;
 use self::schema::{Relays, Schema};
 use super::enqueue::installed::other_target;
 use super::{Caller, Source, WalSource, Wanted};
@@ -62,6 +64,8 @@ pub struct Facts {
     pub(super) relays: Relays,
     /// `None` if no object changes hands.
     pub(super) owners: Option<Owners>,
+    /// Those of the role that `--grant-to` names, or else of the session's role. They are read only for an operator.
+    pub(super) privileges: Privileges,
     /// `None` unless the polled table exists.
     pub(super) polled: Option<PolledFacts>,
     /// The wanted functions that already insert into another table, by the wanted outbox.
@@ -99,6 +103,8 @@ impl Facts {
         }
         if wanted.caller == Caller::Operator {
             facts.owners = Some(Owners::read(session, wanted).await?);
+            let relay_role = wanted.grant_to.as_ref().unwrap_or(&facts.role.name);
+            facts.privileges = Privileges::read(session, wanted, relay_role).await?;
         }
         for enqueue in &wanted.enqueue {
             if let Some(conflict) = other_target(session, &enqueue.outbox).await? {
@@ -141,6 +147,7 @@ impl Facts {
             schema: Schema::default(),
             relays: Relays::default(),
             owners: None,
+            privileges: Privileges::default(),
             polled: None,
             enqueue_conflicts: BTreeMap::new(),
         }
@@ -171,6 +178,19 @@ impl Facts {
     #[must_use]
     pub fn has(&self, table: RelayTable) -> bool {
         self.schema.has(table)
+    }
+
+    /// Returns whether any of the relay's tables exists.
+    #[must_use]
+    pub fn has_relay_tables(&self) -> bool {
+        RelayTable::ALL.into_iter().any(|table| self.has(table))
+    }
+
+    /// Returns whether the role can read and write each existing table without which the relay cannot run.
+    #[must_use]
+    pub fn can_use_required_tables(&self, wanted: &Wanted) -> bool {
+        let mut required = RelayTable::ALL.into_iter().filter(|table| wanted.requires(*table) && self.has(*table));
+        required.all(|table| self.schema.is_usable(table))
     }
 
     /// Returns whether these functions exist.

@@ -20,6 +20,7 @@ use walpost_core::table::TableName;
 
 use self::ownership::Ownership;
 pub(super) use self::publications::added_tables;
+use self::relay_tables::is_in_schema;
 pub(super) use self::slot::replacement_of;
 use super::facts::FIRST_VERSION;
 use super::step::Execution;
@@ -44,6 +45,10 @@ pub struct Plan {
     pub unusable_tables: Vec<RelayTable>,
     /// The existing tables that join the publication of an existing slot.
     pub added_tables: Vec<TableName>,
+    /// Whether something stays missing or outdated, although a relay can run without it.
+    pub is_unfinished: bool,
+    /// Whether a step repeats grants that `--grant-to`'s role already has. It may have them only through another role.
+    pub repeats_grants: bool,
 }
 
 /// A difference from the recommended setup, which setup reports but does not change.
@@ -63,10 +68,24 @@ impl Plan {
         self.findings.iter().filter(|finding| finding.severity == Severity::Error)
     }
 
-    /// Returns whether the database is already set up.
+    /// Returns whether there is nothing to do or to refuse.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty() && self.missing_privileges.is_empty() && self.errors().next().is_none()
+    }
+
+    /// Returns whether the database is already set up, and the role has all that a relay needs.
+    #[must_use]
+    pub fn finds_all_set_up(&self) -> bool {
+        let has_privileges = self.missing_relay_privileges.is_empty() && self.unusable_tables.is_empty();
+        let has_obstacles = !self.missing_privileges.is_empty() || self.errors().next().is_some();
+        !self.changes_anything() && has_privileges && !has_obstacles && !self.is_unfinished
+    }
+
+    /// Returns whether a step adds or replaces something.
+    #[must_use]
+    pub fn changes_anything(&self) -> bool {
+        self.steps.len() > usize::from(self.repeats_grants)
     }
 
     /// Returns whether a step creates this object.
@@ -92,13 +111,63 @@ impl Plan {
 /// Plans the creation of the missing objects.
 #[must_use]
 pub fn plan(wanted: &Wanted, facts: &Facts) -> Plan {
-    let plan = Planner::new(wanted, facts, facts.schema.may_create).finish();
+    let plan = Planner::new(wanted, facts, Runner::Session).finish();
     if plan.missing_privileges.is_empty() || wanted.caller != Caller::Operator {
         return plan;
     }
-    // An administrator has to run this plan, and may also create the optional objects.
-    let complete = Planner::new(wanted, facts, true).finish();
+    let complete = Planner::new(wanted, facts, Runner::Administrator).finish();
     Plan { missing_privileges: plan.missing_privileges, ..complete }
+}
+
+/// Plans what `--grant-to` can repair in an existing set-up, whatever the state of its slot, its checkpoint and its
+/// outboxes: the relay's own tables, and the grants. The missing privileges are the grants that only other roles can
+/// make.
+#[must_use]
+pub fn plan_repair(wanted: &Wanted, facts: &Facts) -> Plan {
+    let has_outboxes = facts.outboxes.iter().all(|outbox| outbox.found.is_some());
+    if !facts.has_relay_tables() || !has_outboxes {
+        return Plan::default();
+    }
+    let Plan { mut steps, mut missing_privileges, repeats_grants, .. } =
+        Planner::new(wanted, facts, Runner::Session).finish();
+    steps.retain(|step| {
+        let is_own = is_in_schema(&step.object) || matches!(step.object, Object::Role(_));
+        is_own && step.execution == Execution::Shared && step.action != Action::Record
+    });
+    let lacks_create = !facts.schema.may_create && steps.iter().any(|step| step.action == Action::Create);
+    if lacks_create {
+        return Plan::default();
+    }
+    missing_privileges.retain(|finding| finding.code == codes::GRANT_NEEDS_OWNER);
+    Plan { steps, missing_privileges, repeats_grants, ..Plan::default() }
+}
+
+/// Plans the steps before the slot, if the session's role sets up another role, and can do only those. It lacks the
+/// REPLICATION attribute, or cannot use the relay's tables.
+#[must_use]
+pub fn plan_without_slot(wanted: &Wanted, facts: &Facts) -> Option<Plan> {
+    wanted.grant_to.as_ref().filter(|role| **role != facts.role.name)?;
+    let mut plan = Planner::new(wanted, facts, Runner::Session).finish();
+    let is_for_relay = match &plan.missing_privileges[..] {
+        [] => !facts.can_use_required_tables(wanted),
+        [only] => only.code == codes::ROLE_LACKS_REPLICATION,
+        _ => false,
+    };
+    if !is_for_relay {
+        return None;
+    }
+    plan.missing_privileges.clear();
+    plan.steps.retain(|step| step.execution == Execution::Shared);
+    Some(plan)
+}
+
+/// Who is to run a plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Runner {
+    /// The session's role. The plan leaves out what that role may not do, if a relay can run without it.
+    Session,
+    /// An administrator, who gets the SQL because the session's role lacks a privilege.
+    Administrator,
 }
 
 /// A plan in the making. Each submodule adds the steps for one kind of object.
@@ -106,14 +175,16 @@ struct Planner<'a> {
     wanted: &'a Wanted,
     facts: &'a Facts,
     ownership: Ownership<'a>,
+    runner: Runner,
     /// Whether the plan includes the objects that a relay can run without.
     with_optional: bool,
     plan: Plan,
 }
 
 impl<'a> Planner<'a> {
-    fn new(wanted: &'a Wanted, facts: &'a Facts, with_optional: bool) -> Self {
-        Self { wanted, facts, ownership: Ownership::new(wanted, facts), with_optional, plan: Plan::default() }
+    fn new(wanted: &'a Wanted, facts: &'a Facts, runner: Runner) -> Self {
+        let with_optional = facts.schema.may_create || runner == Runner::Administrator;
+        Self { wanted, facts, ownership: Ownership::new(wanted, facts), runner, with_optional, plan: Plan::default() }
     }
 
     fn finish(mut self) -> Plan {
@@ -133,6 +204,7 @@ impl<'a> Planner<'a> {
         self.enqueue_functions();
         self.application_privileges();
         self.relay_privileges();
+        self.removal_triggers();
         self.schema();
         // These steps come last, because they can lock the outboxes.
         if let Some(wal) = self.wanted.wal() {
@@ -158,6 +230,12 @@ impl<'a> Planner<'a> {
 
     fn report(&mut self, finding: Finding) {
         self.plan.findings.push(finding);
+    }
+
+    /// Reports something that the plan leaves missing or outdated.
+    fn report_unfinished(&mut self, finding: Finding) {
+        self.plan.is_unfinished = true;
+        self.report(finding);
     }
 
     fn refuse(&mut self, code: Code, table: &TableName, message: &str, remedy: impl Into<Hint>) {

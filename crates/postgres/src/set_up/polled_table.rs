@@ -10,11 +10,10 @@ use walpost_core::table::TableName;
 use super::plan::subject_of;
 use super::state_columns::{StateColumn, state_columns};
 use super::{PollSource, reference_table};
-use crate::client::identifier::{do_block, quote_identifier, quote_table};
+use crate::client::identifier::{quote_identifier, quote_table};
 use crate::objects::outboxes::{
     BLOCKING_INDEX, DEBEZIUM, ID_INDEX, POLLED, READY_INDEX, REFERENCE_COLUMNS, TIMED_INDEX, for_table,
 };
-use crate::objects::{Functions, without_schema};
 use crate::poll::sql::Sql;
 use crate::poll::{Columns, Options};
 
@@ -113,17 +112,21 @@ impl Index {
         name_with(table, self.suffix)
     }
 
-    /// Returns the index's name on a partition. The hash keeps long names apart, and keeps an index that an interrupted
-    /// setup built for other settings from being taken for this one.
-    pub(super) fn name_on_partition(&self, partition: &TableName) -> String {
-        let hash = Sha256::digest(format!("{partition} {}", self.definition));
+    /// Returns the index's name on a partition, or beside an outdated one. The hash keeps long names apart, and keeps
+    /// an index that an interrupted setup built for other settings from being taken for this one.
+    pub(super) fn hashed_name_on(&self, table: &TableName) -> String {
+        let hash = Sha256::digest(format!("{table} {}", self.definition));
         let hash = u32::from_be_bytes(hash.first_chunk().copied().unwrap_or_default());
-        name_with(partition, &format!("_{hash:08x}{}", self.suffix))
+        name_with(table, &format!("_{hash:08x}{}", self.suffix))
     }
 
     /// Returns the statement that creates the index while it blocks writers.
     pub(super) fn create(&self, table: &TableName) -> String {
-        let name = quote_identifier(&self.name_on(table));
+        self.create_as(table, &self.name_on(table))
+    }
+
+    pub(super) fn create_as(&self, table: &TableName, name: &str) -> String {
+        let name = quote_identifier(name);
         let unique = if self.is_unique { "UNIQUE " } else { "" };
         format!("CREATE {unique}INDEX {name} ON {} {}", quote_table(table), self.definition)
     }
@@ -178,17 +181,6 @@ ALTER TABLE {}
         clauses.join(",\n    "),
         indexes.join(";\n")
     )
-}
-
-/// Returns the statement that adds the triggers that record removed rows. The table works without them, so a role that
-/// may not create their function only gets a warning.
-pub(super) fn triggers_sql(table: &TableName) -> String {
-    let triggers = for_table(&without_schema(Functions::RemovedRows.declaration().sql), table);
-    let attempt = format!(
-        "{triggers}EXCEPTION WHEN insufficient_privilege THEN
-    RAISE WARNING 'walpost will not record removed rows: %', SQLERRM"
-    );
-    do_block("", &attempt)
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub fn dry_run(plan: &Plan) -> String {
     for batch in Batch::of(plan.steps.clone()) {
         script += &of_batch(&batch);
     }
-    if plan.is_empty() {
+    if plan.finds_all_set_up() {
         script += &comment("the database is already set up");
     }
     for Difference { message, sql, change } in &plan.differences {

@@ -8,7 +8,7 @@ use crate::objects::RelayTable;
 use crate::poll::Options;
 
 /// What a polling relay needs on its outbox.
-pub(super) const POLL: &str = "SELECT, UPDATE, DELETE";
+const POLL: &str = "SELECT, UPDATE, DELETE";
 
 /// What setup is asked to prepare.
 #[derive(Debug, Clone, Default)]

@@ -43,10 +43,12 @@ pub enum Library {
     DjangoOrm,
     /// Spring with JPA and Flyway.
     SpringJpa,
-    /// Knex, Prisma and `KafkaJS`.
+    /// Knex, Prisma, `TypeORM` and `KafkaJS`.
     Node,
     /// goose, pgx and kafka-go.
     Goose,
+    /// Active Record, without the rest of Rails.
+    Rails,
     /// The service of `docs/first-service.md`.
     FirstService,
 }
@@ -192,6 +194,19 @@ const NODE: Recipe = Recipe {
     ..TYPESCRIPT
 };
 
+/// Debian's packages have the gems.
+const RAILS: Recipe = Recipe {
+    directory: "tests/fixtures/frameworks/rails",
+    manifests: &[".rubocop.yml"],
+    sources: &["shop.rb", "migrate"],
+    install: &[],
+    lint: &["rubocop --cache false"],
+    build: &[],
+    writer: &["ruby", "shop.rb", "write"],
+    consumer: &[],
+    tests: &[],
+};
+
 /// The tags leave out goose's drivers for other databases.
 const GOOSE: Recipe = Recipe {
     directory: "tests/fixtures/frameworks/goose",
@@ -300,11 +315,18 @@ impl Example {
             Library::Node => Self::of_recipe(Language::TypeScript, &NODE),
             Library::Goose => Self::of_recipe(Language::Go, &GOOSE),
             Library::FirstService => Self::of_recipe(Language::Python, &FIRST_SERVICE),
+            Library::Rails => {
+                install_dependencies(&[Need::Ruby])?;
+                Self::with_variable(&RAILS, ("RAILS_ENV", "test".into()))
+            }
         }
     }
 
     fn of_recipe(language: Language, recipe: &'static Recipe) -> Result<Self> {
-        let variable = language.install_tools()?;
+        Self::with_variable(recipe, language.install_tools()?)
+    }
+
+    fn with_variable(recipe: &'static Recipe, variable: (&'static str, OsString)) -> Result<Self> {
         let name = recipe.directory.rsplit('/').next().unwrap_or_default();
         let directory = services_folder().join(format!("example-{name}"));
         create_dir(&directory)?;

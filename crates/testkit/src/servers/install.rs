@@ -57,6 +57,8 @@ pub enum Need {
     Namastack,
     /// A JDK, Maven and Checkstyle, for the Java example.
     Java,
+    /// Active Record with its adapter for PostgreSQL, and the linter for Ruby.
+    Ruby,
 }
 
 /// Fails if a package is missing, and downloads any missing jars.
@@ -209,16 +211,12 @@ pub fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 require(is_program("openssl"), "openssl");
                 require(is_program("setpriv"), "util-linux");
             }
-            Need::Kerberos => {
-                require(Path::new("/usr/include/sasl/sasl.h").is_file(), "libsasl2-dev");
-                require(has_gssapi_module(), "libsasl2-modules-gssapi-mit");
-                require(is_program("kinit"), "krb5-user");
-                require(Path::new("/usr/sbin/krb5kdc").is_file(), "krb5-kdc");
-                require(Path::new("/usr/sbin/kadmin.local").is_file(), "krb5-admin-server");
-            }
-            Need::Python => {
-                let python = Command::new("python3").args(["-c", "import ensurepip"]).stderr(Stdio::null()).status();
-                require(python.is_ok_and(|status| status.success()), "python3-venv");
+            Need::Kerberos => require_kerberos(&mut require),
+            Need::Python => require(succeeds("python3", &["-c", "import ensurepip"]), "python3-venv"),
+            Need::Ruby => {
+                for (gem, package) in GEMS {
+                    require(succeeds("ruby", &["-e", "gem ARGV[0]", gem]), package);
+                }
             }
             Need::Chromium => require(is_program("chromium"), "chromium"),
             Need::Luacheck => require(is_program("luacheck"), "lua-check"),
@@ -243,6 +241,22 @@ pub fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
         }
     }
     missing
+}
+
+fn require_kerberos(require: &mut impl FnMut(bool, &'static str)) {
+    require(Path::new("/usr/include/sasl/sasl.h").is_file(), "libsasl2-dev");
+    require(has_gssapi_module(), "libsasl2-modules-gssapi-mit");
+    require(is_program("kinit"), "krb5-user");
+    require(Path::new("/usr/sbin/krb5kdc").is_file(), "krb5-kdc");
+    require(Path::new("/usr/sbin/kadmin.local").is_file(), "krb5-admin-server");
+}
+
+/// The gems of [`Need::Ruby`], and their packages.
+const GEMS: [(&str, &str); 3] = [("activerecord", "ruby-activerecord"), ("pg", "ruby-pg"), ("rubocop", "rubocop")];
+
+fn succeeds(program: &str, arguments: &[&str]) -> bool {
+    let status = Command::new(program).args(arguments).stderr(Stdio::null()).status();
+    status.is_ok_and(|status| status.success())
 }
 
 /// Returns whether a program is on the `PATH`.

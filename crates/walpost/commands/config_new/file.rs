@@ -119,6 +119,7 @@ pub(super) fn write(request: &Request<'_>, outbox: &Outbox<'_>, question: Option
         backfill::write(&mut draft, outbox, question);
     }
     dead_letter(&mut draft, request);
+    retention(&mut draft);
     draft
 }
 
@@ -152,6 +153,7 @@ pub(super) fn starter(request: &Request<'_>, chosen: Option<NewLayout>) -> Draft
         _ => {}
     }
     dead_letter(&mut draft, request);
+    retention(&mut draft);
     draft
 }
 
@@ -171,6 +173,13 @@ fn dead_letter(draft: &mut Draft, request: &Request<'_>) {
         );
         draft.key("on_closed_route", "defer");
     }
+}
+
+fn retention(draft: &mut Draft) {
+    draft.raw("");
+    draft.comment("Published rows stay in the table. To let the relay remove the old ones, uncomment these lines.");
+    draft.comment("[retention]");
+    draft.comment("older_than = \"7d\"");
 }
 
 pub(super) fn sink(draft: &mut Draft, sink: &NewSink, is_new_outbox: bool) {

@@ -8,7 +8,8 @@ use super::file::{Outbox, Request};
 use super::poll;
 use crate::operations::checking::marker_indexes::{Marking, Problem, Usage};
 
-/// Adds a DECIDE for the indexes that need a marker, and a CHECK for one that may need its rows to be deleted.
+/// Adds a DECIDE for the indexes that need a marker, and a CHECK for those that may need one, or may need their rows to
+/// be deleted.
 pub(super) async fn review(sql: &Session, outbox: &mut Outbox<'_>, request: &Request<'_>) -> Result<(), Error> {
     let name = &outbox.facts.name;
     let Some(table) = unique_indexes::read(sql, &[name]).await?.remove(name) else { return Ok(()) };
@@ -16,15 +17,22 @@ pub(super) async fn review(sql: &Session, outbox: &mut Outbox<'_>, request: &Req
         event_columns: outbox.mapping.columns().collect(),
         key_column: outbox.mapping.key.as_deref(),
         marking: if request.is_polling { poll::marking(outbox) } else { Marking::Nothing },
+        backfill_condition: None,
     };
     if matches!(usage.marking, Marking::Deletes) {
         return Ok(());
     }
-    if let Some(problem) = Problem::find(&table, &usage) {
-        let for_polling =
-            if request.is_polling { "" } else { " With --poll, this command writes a file for poll mode." };
-        let text = format!("{}.{for_polling} Either {}", problem.message(), problem.hint());
-        outbox.remarks.decisions.push(("unique_index", text));
+    match Problem::find(sql, name, &table, &usage).await? {
+        Some(problem) if problem.is_guess => {
+            outbox.remarks.checks.push(format!("{}; {}", problem.message(), problem.hint()));
+        }
+        Some(problem) => {
+            let for_polling =
+                if request.is_polling { "" } else { " With --poll, this command writes a file for poll mode." };
+            let text = format!("{}.{for_polling} Either {}", problem.message(), problem.hint());
+            outbox.remarks.decisions.push(("unique_index", text));
+        }
+        None => {}
     }
     if let Some(index) = one_row_for_each_key(&table, outbox) {
         outbox.remarks.checks.push(format!(

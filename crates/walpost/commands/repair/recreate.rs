@@ -1,10 +1,13 @@
 //! The two recovery options that publish nothing: adopting the slot's position, and recreating the slot.
 
 use walpost_core::continuity::Occasion;
+use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::{ServerState, SlotState};
+use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::sql;
+use walpost_postgres::wal::temporary::unreadable::precedes_publication;
 
 use super::{Diagnosis, Fill, Outcome, options};
 use crate::backends::factory;
@@ -92,6 +95,7 @@ pub(super) async fn recreate(
         );
         return Ok(Exit::Success);
     }
+    let gaps = record_unreadable_backlog(diagnosis).await?;
     continuity::apply(&diagnosis.sql, &diagnosis.configured, Occasion::NewSlot).await?;
     diagnosis.begin_repair(true).await?;
     let entry = audit.begin("recreate slot", &outcome).await;
@@ -113,6 +117,20 @@ pub(super) async fn recreate(
         );
     }
     entry.finish(0).await;
+    for gap in &gaps {
+        output::report_finding("warning", gap);
+    }
     output::report(Hint::new("to resume streaming, run: ").walpost("run"));
     Ok(Exit::Success)
+}
+
+/// Opens a gap for the rows of a slot that is older than its publication. The catalog shows nothing of them afterwards.
+async fn record_unreadable_backlog(diagnosis: &Diagnosis) -> Result<Vec<Finding>, PostgresError> {
+    let Diagnosis { sql, configured, .. } = diagnosis;
+    let source = configured.source();
+    if !precedes_publication(sql, source.connection(), source.slot(), source.publications()).await? {
+        return Ok(Vec::new());
+    }
+    let planned = continuity::apply(sql, configured, Occasion::UnreadableSlot).await?;
+    Ok(continuity::report::adoptions(&planned.plan.notices, false))
 }

@@ -52,7 +52,12 @@ impl Tables<'_> {
             {
                 has_noted_scan = selection::note_scans(self.sql, &[(&outbox.table, &path)]).await?;
             }
-            if !matches!(query.order[..], [Order::Integer(_)]) {
+            let is_ordered = match &query.order[..] {
+                [Order::Integer(_)] => true,
+                [Order::Time(name)] => tables::is_insert_time(&readable.shape, name),
+                _ => false,
+            };
+            if !is_ordered {
                 unordered.push(&outbox.table);
             }
             // Only the router knows a row's topic.

@@ -5,10 +5,14 @@
 //! the catalog can show the problem.
 //!
 //! [`marker`] recognises the columns that a previous relay may have set, and [`predicate`] reads what an index asks of
-//! them. Neither can be certain, so a comment on the index overrules them.
+//! them. Both only guess, so the result is a warning, unless the rows or the configuration show that the column is the
+//! marker. A comment on the index overrules them all.
 
 mod marker;
 mod predicate;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
@@ -37,6 +41,8 @@ pub(crate) struct Usage<'a> {
     pub(crate) event_columns: Vec<&'a str>,
     pub(crate) key_column: Option<&'a str>,
     pub(crate) marking: Marking,
+    /// The condition by which a backfill selects the rows that the previous relay has not published.
+    pub(crate) backfill_condition: Option<&'a str>,
 }
 
 /// What walpost does to a row that it has published.
@@ -61,9 +67,12 @@ pub(crate) struct Problem<'a> {
     marker: &'a str,
     others: Vec<&'a UniqueIndex>,
     is_polling: bool,
+    /// Whether only the column's name or type suggests that it is a marker.
+    pub(crate) is_guess: bool,
 }
 
-/// Returns a finding for each of the first outboxes that have such an index. `is_wanted` selects the outboxes.
+/// Returns a finding for each of the first outboxes that have such an index. `is_wanted` selects the outboxes. A guess
+/// is a warning, whatever `severity` is.
 pub(crate) async fn findings(
     sql: &sql::Session,
     settings: &Settings,
@@ -76,16 +85,20 @@ pub(crate) async fn findings(
         return Ok(Vec::new());
     }
     let tables = unique_indexes::read(sql, &names).await?;
+    let backfills = settings.backfills();
     let mut findings = Vec::new();
     for outbox in outboxes.iter() {
         let Some(table) = tables.get(&outbox.table) else { continue };
+        let backfill = backfills.iter().find(|backfill| backfill.table == outbox.table);
         let usage = Usage {
             event_columns: outbox.router.required_columns(),
             key_column: Some(&outbox.router.options().table_field_event_key),
             marking: Marking::of(settings),
+            backfill_condition: backfill.and_then(|backfill| backfill.selection.condition.as_deref()),
         };
-        if let Some(problem) = Problem::find(table, &usage) {
+        if let Some(problem) = Problem::find(sql, &outbox.table, table, &usage).await? {
             let subject = format!("outbox {}", outbox.table);
+            let severity = if problem.is_guess { Severity::Warning } else { severity };
             findings.push(Finding::new(
                 severity,
                 codes::INDEX_NEEDS_MARKER,
@@ -95,6 +108,7 @@ pub(crate) async fn findings(
             ));
         }
     }
+    findings.sort_by_key(|finding| Reverse(finding.severity));
     findings.truncate(MAX_FINDINGS);
     Ok(findings)
 }
@@ -116,32 +130,64 @@ impl Marking {
     }
 }
 
+impl Usage<'_> {
+    /// Returns whether the configuration takes this column for the mark of a published row.
+    fn names(&self, column: &str) -> bool {
+        let is_set =
+            matches!(&self.marking, Marking::Sets { status, sent_at, .. } if status == column || sent_at == column);
+        is_set || self.backfill_condition.is_some_and(|condition| predicate::mentions(condition, column))
+    }
+}
+
 impl<'a> Problem<'a> {
-    pub(crate) fn find(table: &'a IndexedTable, usage: &Usage<'_>) -> Option<Self> {
+    pub(crate) async fn find(
+        sql: &sql::Session,
+        name: &TableName,
+        table: &'a IndexedTable,
+        usage: &Usage<'_>,
+    ) -> Result<Option<Self>, PostgresError> {
         let may_be_marker =
             |column: &&Column| column.generated_from.is_empty() && !usage.event_columns.contains(&column.name.as_str());
         let markers = marker::among(&Vec::from_iter(table.columns.iter().filter(may_be_marker)));
-        let mut problem: Option<Self> = None;
+        let mut shown = Vec::new();
+        let mut guessed = Vec::new();
+        let mut shown_by_rows = BTreeMap::new();
         for index in &table.indexes {
             let Some(marker) = Analysis::new(index, &table.columns).unset_marker(&markers, usage) else { continue };
-            match &mut problem {
-                Some(problem) => problem.others.push(index),
-                None => {
-                    let is_polling = !matches!(usage.marking, Marking::Nothing);
-                    problem = Some(Self { first: index, marker, others: Vec::new(), is_polling });
-                }
+            let column = marker.column.name.as_str();
+            let may_be_shown = marker.may_be_shown_by_rows(index);
+            if may_be_shown && !shown_by_rows.contains_key(column) {
+                let values = unique_indexes::first_values(sql, name, column).await?;
+                shown_by_rows.insert(column, marker.is_shown_by(&values));
+            }
+            if usage.names(column) || (may_be_shown && shown_by_rows[column]) {
+                shown.push((index, column));
+            } else {
+                guessed.push((index, column));
             }
         }
-        problem
+        let is_guess = shown.is_empty();
+        let mut indexes = if is_guess { guessed } else { shown }.into_iter();
+        let Some((first, marker)) = indexes.next() else { return Ok(None) };
+        let others = indexes.map(|(index, _)| index).collect();
+        Ok(Some(Self { first, marker, others, is_polling: !matches!(usage.marking, Marking::Nothing), is_guess }))
     }
 
     pub(crate) fn message(&self) -> String {
+        let index = &self.first.name;
+        let marker = self.marker;
         let omission = if self.is_polling { "poll mode marks rows differently" } else { "WAL mode marks no rows" };
-        let mut message = format!(
-            "the index {} rejects a new row until \"{}\" marks the conflicting row as published, but {omission}. Such \
-             inserts fail, or ON CONFLICT DO NOTHING drops their events",
-            self.first.name, self.marker
-        );
+        let mut message = match self.is_guess {
+            true => format!(
+                "the index {index} depends on \"{marker}\", which looks like a previous relay's mark for a published \
+                 row, but {omission}. If it is that, inserts will fail, or ON CONFLICT DO NOTHING will drop their \
+                 events"
+            ),
+            false => format!(
+                "the index {index} rejects a new row until \"{marker}\" marks the conflicting row as published, but \
+                 {omission}. Such inserts fail, or ON CONFLICT DO NOTHING drops their events"
+            ),
+        };
         if !self.others.is_empty() {
             let named = self.others.iter().take(MAX_NAMED_INDEXES).map(|index| index.name.as_str());
             message += &format!(". The same goes for {}", Vec::from_iter(named).join(", "));
@@ -159,9 +205,13 @@ impl<'a> Problem<'a> {
             true => format!("make [poll.columns] and [poll.statuses] set \"{marker}\" as the index expects"),
             false => format!("use poll mode with \"{marker}\" as its status column"),
         };
-        let drop = Hint::new(format!("{polling}, or remove the index from each ON CONFLICT clause and run: "));
-        let exempt = Hint::new(format!("if the index does not rely on a relay to set \"{marker}\", run: "));
-        drop.sql(drop_statement).also(exempt.sql(format!("COMMENT ON INDEX {name} IS '{EXEMPTION}'")))
+        let fix = format!("{polling}, or remove the index from each ON CONFLICT clause and run: ");
+        let dismiss = Hint::new(format!("if the index does not rely on a relay to set \"{marker}\", run: "))
+            .sql(format!("COMMENT ON INDEX {name} IS '{EXEMPTION}'"));
+        match self.is_guess {
+            true => dismiss.also(Hint::new(format!("otherwise {fix}")).sql(drop_statement)),
+            false => Hint::new(fix).sql(drop_statement).also(dismiss),
+        }
     }
 }
 
@@ -187,8 +237,8 @@ impl<'a> Analysis<'a> {
         Self { index, columns, conditions, computed_from }
     }
 
-    /// Returns the name of the marker that the index needs, unless walpost ends a row's conflicts itself.
-    fn unset_marker(&self, markers: &[Marker<'a>], usage: &Usage<'_>) -> Option<&'a str> {
+    /// Returns the marker that the index needs, unless walpost ends a row's conflicts itself.
+    fn unset_marker<'m>(&self, markers: &'m [Marker<'a>], usage: &Usage<'_>) -> Option<&'m Marker<'a>> {
         let is_exempt = self.index.comment.as_ref().is_some_and(|comment| comment.contains(EXEMPTION));
         if is_exempt || self.has_unrepeated_key(usage) || self.is_released_by(&usage.marking) {
             return None;
@@ -196,13 +246,12 @@ impl<'a> Analysis<'a> {
         if markers.iter().any(|marker| self.ignores_new_rows(marker)) {
             return None;
         }
-        let needed = markers.iter().find(|marker| self.needs(marker))?;
-        Some(&needed.column.name)
+        markers.iter().find(|marker| self.needs(marker))
     }
 
     /// Returns whether the server gives each row its own value in a key column.
     fn has_unrepeated_key(&self, usage: &Usage<'_>) -> bool {
-        let is_fresh = |default: &String| default.starts_with("nextval(") || default.contains("uuid");
+        let is_fresh = |default: &String| predicate::functions(default).iter().any(|name| is_generator(name));
         for column in self.columns.iter().filter(|column| self.index.keys.contains(&column.name)) {
             let is_computed = column.default.as_ref().filter(|default| predicate::constant(default).is_none());
             // The application supplies the record's key, whatever its default is.
@@ -253,4 +302,10 @@ impl<'a> Analysis<'a> {
     fn conditions_on(&self, column: &str) -> impl Iterator<Item = &Condition> {
         self.conditions.iter().filter(move |condition| condition.reads(column))
     }
+}
+
+/// Returns whether a function returns a new value each time. `uuid_generate_v5` and `uuid_nil` do not.
+fn is_generator(function: &str) -> bool {
+    let is_repeatable = ["v3", "v5", "_nil"].iter().any(|ending| function.ends_with(ending));
+    function == "nextval" || (function.contains("uuid") && !is_repeatable)
 }

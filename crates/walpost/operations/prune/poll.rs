@@ -16,6 +16,7 @@ use crate::config::Settings;
 use crate::config::settings::Retention;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
+use crate::operations::reconfiguring::removals;
 use crate::operations::rows::discarded::Expiring;
 use crate::operations::rows::tables;
 use crate::operations::setting_up::polled::Polled;
@@ -36,7 +37,7 @@ impl PolledTarget {
     pub(crate) async fn open(polled: Polled<'_>, request: Request<'_>) -> Result<Self, SetupError> {
         let sql = polled.settings.connect(sql::BULK_TIMEOUT).await?;
         let (table, now) = (polled.open(&sql, request.by).await?, repair::now(&sql).await?);
-        super::require_delete(&sql, polled.outbox).await?;
+        super::require_delete(&sql, polled.settings, polled.outbox).await?;
         super::other_readers::in_poll_mode(&sql, &polled.outbox.table).await?;
         if let Some(other) = cascade_to_events(&sql, &table).await? {
             let refusal = Diagnostic::new(codes::PRUNE_CASCADE, format!("cannot prune {}", polled.outbox.table))
@@ -76,6 +77,7 @@ impl PolledTarget {
         recorder: DeleteRecorder,
         mut report: impl FnMut(u64),
     ) -> Result<u64, SetupError> {
+        removals::update_watched_rows(&self.sql, &self.table).await?;
         let mut pruning = self.table.pruning(&self.sql, self.cutoff).recorded_by(recorder);
         let mut rows = 0;
         while let Some(batch) = pruning.delete(retention.batch_rows, self.archive.is_some()).await? {

@@ -18,9 +18,9 @@ use walpost_postgres::own_records::publisher::{self, Publisher};
 use walpost_postgres::poll::PolledTable;
 use walpost_postgres::retention::other_relays;
 
-use super::observed::{self, Counters};
 use super::profile::Profile;
 use super::publisher::{current, previous, readable_topic, source};
+use super::removals::{self, Counters};
 use crate::backends::dlq::drop_owner;
 use crate::config::Settings;
 use crate::operations::error::SetupError;
@@ -58,7 +58,7 @@ pub(super) async fn adopt(
     current(settings).store(sql, walsender).await?;
     let Some(polled) = Polled::of(settings) else { return Ok(()) };
     if let Some(table) = polled_table(sql, settings, polled.outbox).await? {
-        observed::store_delete_limit(sql, settings, &table, has_polled).await?;
+        removals::store_delete_limit(sql, settings, &table, has_polled).await?;
     }
     Counters::advance(sql, polled, has_polled).await
 }

@@ -218,17 +218,35 @@ pub(crate) fn restart_statement(settings: &Settings, table: &TableName) -> Strin
     format!("DELETE FROM walpost.backfill WHERE (relay, outbox_schema, outbox_table) = ({relay}, {schema}, {table})")
 }
 
-/// Suggests a backfill for each outbox that has rows and no backfill. Call it only if the relay has not published yet.
-pub(crate) async fn suggestions(sql: &sql::Session, settings: &Settings) -> Vec<Finding> {
+/// Suggests a backfill for each outbox that has rows and no backfill, unless `is_wanted` rules it out. Call it only if
+/// the relay has not published yet.
+pub(crate) async fn suggestions(
+    sql: &sql::Session,
+    settings: &Settings,
+    is_wanted: impl Fn(&TableName) -> bool,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for table in settings.outboxes().iter().map(|outbox| &outbox.table).filter(|table| !is_configured(settings, table))
-    {
-        if inspect::has_rows(sql, table).await.unwrap_or(false) {
+    for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
+        if !is_configured(settings, table) && is_wanted(table) && inspect::has_rows(sql, table).await.unwrap_or(false) {
             let message = "the table has rows, and any that are older than the slot are not published";
             findings.push(Finding::note(codes::ROWS_BEFORE_SLOT, format!("outbox {table}"), message, suggestion()));
         }
     }
     findings
+}
+
+/// Gives a renamed table the progress of its backfill, which would otherwise start again. Only the stored entries have
+/// the table's OID under its former name, so call it before a plan replaces them.
+pub(crate) async fn follow_renames(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    if settings.backfills().is_empty() || inspect::may_write(sql, "backfill").await? != Some(true) {
+        return Ok(());
+    }
+    for Backfill { table, .. } in settings.backfills() {
+        if backfill::load(sql, settings.name(), table).await?.is_none() {
+            backfill::inherit(sql, settings.name(), settings.slot(), table).await?;
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn is_configured(settings: &Settings, table: &TableName) -> bool {

@@ -4,6 +4,7 @@ use walpost_core::codes::{self, Code};
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::table::description::ColumnDescription;
@@ -70,7 +71,7 @@ impl Readable {
         let Some((access, shape)) = repair::outbox(sql, name).await?.zip(shape) else {
             return Ok(Err(missing(name)));
         };
-        if let Some(finding) = access_error(sql, name, &access, codes::OUTBOX_SELECT_DENIED).await? {
+        if let Some(finding) = access_error(sql, outbox, &access, codes::OUTBOX_SELECT_DENIED).await? {
             return Ok(Err(finding));
         }
         let table = describe(outbox, &access, &shape, publications, Time::Commit);
@@ -114,16 +115,18 @@ pub(crate) fn missing(name: &TableName) -> Finding {
 /// Returns an error unless the role can read every row. `hidden` is the code for row-level security.
 pub(crate) async fn access_error(
     sql: &sql::Session,
-    name: &TableName,
+    outbox: &Outbox,
     access: &repair::Outbox,
     hidden: Code,
 ) -> Result<Option<Finding>, PostgresError> {
+    let name = &outbox.table;
     let is_granted = access.may_be_read && repair::may_use_schema(sql, &name.schema).await?;
     if is_granted && !access.hides_rows {
         return Ok(None);
     }
     let subject = format!("outbox {name}");
-    let role = quote_identifier(&inspect::role(sql).await?.name);
+    let role_name = inspect::role(sql).await?.name;
+    let role = quote_identifier(&role_name);
     if is_granted {
         let message = "row-level security may hide rows of the table from the role";
         return Ok(Some(Finding::error(
@@ -133,11 +136,15 @@ pub(crate) async fn access_error(
             Hint::new("as a superuser, run: ").sql(format!("ALTER ROLE {role} BYPASSRLS")),
         )));
     }
-    let remedy = Hint::new("as the owner, run: ").sql(format!(
-        "GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO {role}",
-        quote_identifier(&name.schema),
-        quote_table(name)
-    ));
+    let mut remedy = Hint::grant_to(&role_name);
+    // `init` grants nothing on the tables of a pattern.
+    if outbox.input() == Input::Pattern {
+        remedy = Hint::new("as the owner, run: ").sql(format!(
+            "GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO {role}",
+            quote_identifier(&name.schema),
+            quote_table(name)
+        ));
+    }
     Ok(Some(Finding::error(codes::OUTBOX_SELECT_DENIED, subject, "the role cannot read the table", remedy)))
 }
 

@@ -1,12 +1,13 @@
 //! Creates what a relay needs in WAL mode: the publication, the slot, its own tables and topics, and the first checkpoint.
 
+mod lost_records;
 pub(in crate::operations) mod writers;
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use walpost_core::codes;
-use walpost_core::continuity::{Change, Occasion};
+use walpost_core::continuity::{Change, Occasion, PlanNotice};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::port::Checkpoints;
@@ -48,6 +49,10 @@ use crate::telemetry::events;
 /// The timeout for each statement, except the one that creates the slot.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long an instance waits for the setup of another, and how often it asks.
+const OTHER_INSTANCE_LIMIT: Duration = Duration::from_secs(30);
+const OTHER_INSTANCE_PAUSE: Duration = Duration::from_millis(100);
+
 const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
 /// Creates the missing objects before a run with `source.create = true`, and logs each step.
@@ -55,7 +60,10 @@ const INSUFFICIENT_PRIVILEGE: &str = "42501";
 /// # Errors
 /// Fails if a server is unreachable or the plan cannot be applied. The caller decides whether to retry.
 pub async fn create(settings: &Settings) -> Result<(), SetupError> {
-    let mut preparation = Preparation::inspect(settings, Caller::Relay, &Extras::default(), needs_repair).await?;
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    wait_for_other_instance(&sql, settings).await;
+    let mut preparation =
+        Preparation::inspect_in(sql, settings, Caller::Relay, &Extras::default(), needs_repair).await?;
     // With nothing to create, the start reports the same problems.
     if !preparation.plan.steps.is_empty() {
         preparation.review(settings).await?;
@@ -67,6 +75,14 @@ pub async fn create(settings: &Settings) -> Result<(), SetupError> {
         }
     }
     create_prepared(settings, preparation).await
+}
+
+/// Lets instances that start together set up one after the other. If that fails, the setup itself reports the cause.
+async fn wait_for_other_instance(sql: &sql::Session, settings: &Settings) {
+    let deadline = Instant::now() + OTHER_INSTANCE_LIMIT;
+    while matches!(set_up::is_under_way(sql, settings.slot()).await, Ok(true)) && Instant::now() < deadline {
+        sleep(OTHER_INSTANCE_PAUSE).await;
+    }
 }
 
 /// Inspects the database for a caller that is about to replace the checkpoint. The current checkpoint need not match the
@@ -93,8 +109,11 @@ pub(crate) async fn create_prepared(settings: &Settings, mut preparation: Prepar
     for step in &preparation.plan.steps {
         tracing::info!(code = "creating", sql = step.sql, reason = step.reason(), "creating");
     }
-    let (applied, _) = preparation.apply(settings).await?;
-    for warning in older_rows(settings, &applied) {
+    let prepared = preparation.apply(settings).await?;
+    for warning in &prepared.warnings {
+        log_finding!(warning);
+    }
+    for warning in prepared.older_rows(settings) {
         events::warning_text(&warning.to_string());
     }
     for warning in preparation.warnings(settings).await {
@@ -111,10 +130,26 @@ pub(crate) async fn refuse_foreign_code(sql: &sql::Session, settings: &Settings)
     if findings.is_empty() { Ok(()) } else { Err(refusal(&findings).into()) }
 }
 
-/// Reports the rows that are older than a new slot, unless a backfill will publish them.
-pub(crate) fn older_rows(settings: &Settings, applied: &Applied) -> Vec<Hint> {
-    let without_backfill = applied.unpublished.iter().filter(|rows| !backfill::is_configured(settings, &rows.table));
-    without_backfill.map(|rows| Hint::new(rows.to_string()).also(backfill::suggestion())).collect()
+/// What an applied plan has left to report.
+pub(crate) struct Prepared {
+    applied: Applied,
+    /// The position of the first checkpoint, if the setup has written it.
+    pub(crate) first_position: Option<Lsn>,
+    /// The warnings about events that the stream will not have.
+    pub(crate) warnings: Vec<Finding>,
+}
+
+impl Prepared {
+    /// Reports the rows that are older than a new slot, unless they are a gap, or a backfill will publish them.
+    pub(crate) fn older_rows(&self, settings: &Settings) -> Vec<Hint> {
+        let mut hints = Vec::new();
+        for rows in &self.applied.unpublished {
+            if !backfill::is_configured(settings, &rows.table) {
+                hints.push(Hint::new(rows.to_string()).also(backfill::suggestion()));
+            }
+        }
+        hints
+    }
 }
 
 /// Returns whether `state` prevents a start and setup cannot fix it. A busy slot does not count, because a running
@@ -143,6 +178,16 @@ impl Preparation {
         is_refused: fn(&StartState) -> bool,
     ) -> Result<Self, SetupError> {
         let sql = sql::Session::connect(settings.connection(), STATEMENT_TIMEOUT).await?;
+        Self::inspect_in(sql, settings, caller, extras, is_refused).await
+    }
+
+    async fn inspect_in(
+        sql: sql::Session,
+        settings: &Settings,
+        caller: Caller,
+        extras: &Extras,
+        is_refused: fn(&StartState) -> bool,
+    ) -> Result<Self, SetupError> {
         let mut wanted = wanted::of(settings, caller, extras);
         if let (Source::Wal(source), Caller::Operator) = (&mut wanted.source, caller) {
             source.matching_tables = patterns::matching_tables(&sql, settings).await?;
@@ -150,6 +195,11 @@ impl Preparation {
         let mut facts = read_facts(&sql, settings, &wanted).await?;
         let mut store = factory::store(settings);
         let mut is_topic_missing = false;
+        if set_up::plan_without_slot(&wanted, &facts).is_some() && !facts.can_use_required_tables(&wanted) {
+            // The checkpoint is hidden from this role, so the relay's role will compare it with the slot.
+            let plan = set_up::plan(&wanted, &facts);
+            return Ok(Self { sql, store, wanted, facts, plan, is_topic_missing });
+        }
         if !wanted.requires(RelayTable::Checkpoint) || facts.has(RelayTable::Checkpoint) {
             (facts.checkpoint, is_topic_missing) = load_checkpoint(&mut store).await?;
         }
@@ -392,8 +442,26 @@ impl Preparation {
         self.facts.checkpoint.as_ref().is_some_and(Checkpoint::has_begun)
     }
 
-    /// Applies the plan. If there is no checkpoint yet, writes the first one and also returns its position.
-    pub(crate) async fn apply(&mut self, settings: &Settings) -> Result<(Applied, Option<Lsn>), SetupError> {
+    pub(crate) fn session(&self) -> &sql::Session {
+        &self.sql
+    }
+
+    /// Leaves the slot and the checkpoint to the role that `--grant-to` names, and returns `true`, if this role cannot
+    /// create them.
+    pub(crate) fn leave_slot_to_relay(&mut self) -> bool {
+        let Some(plan) = set_up::plan_without_slot(&self.wanted, &self.facts) else { return false };
+        self.plan.steps = plan.steps;
+        true
+    }
+
+    /// Applies what [`leave_slot_to_relay`](Self::leave_slot_to_relay) has kept of the plan.
+    pub(crate) async fn apply_without_slot(&mut self) -> Result<(), SetupError> {
+        Ok(set_up::apply_without_slot(&mut self.sql, &self.plan).await?)
+    }
+
+    /// Applies the plan. If there is no checkpoint yet, writes the first one.
+    pub(crate) async fn apply(&mut self, settings: &Settings) -> Result<Prepared, SetupError> {
+        let lost_records = self.lost_records(settings).await?;
         self.write_placeholder_checkpoint(settings).await?;
         let before_slot = origin::sample(&self.sql, settings).await?;
         let applied = self.apply_statements(settings).await?;
@@ -401,6 +469,7 @@ impl Preparation {
             // The statements have waited for open transactions, which may have added a trigger.
             refuse_foreign_code(&self.sql, settings).await?;
         }
+        let mut prepared = Prepared { applied, first_position: None, warnings: Vec::new() };
         let is_new_slot = self.plan.creates_slot();
         destination::set_up(&self.sql, settings, is_new_slot).await?;
         if self.plan.enables_failover() {
@@ -409,14 +478,23 @@ impl Preparation {
         self.create_checkpoint_topic().await?;
         let Lineage::Known(server) = Lineage::read(&self.sql, settings, self.facts.checkpoint.as_ref()).await? else {
             // The relay's next start finds out whether its records are valid here, and then brings them up to date.
-            return Ok((applied, None));
+            return Ok(prepared);
         };
         continuity::claim(&self.sql, settings, &server, self.facts.checkpoint.as_ref()).await?;
         if self.has_checkpoint() && settings.dead_letter().is_used() && self.wanted.caller != Caller::Relay {
             discarded::record_earlier_drops(&self.sql, settings).await?;
         }
         if is_new_slot && !self.has_checkpoint() {
-            continuity::apply(&self.sql, settings, Occasion::NewSlot).await?;
+            let notices = continuity::apply(&self.sql, settings, Occasion::NewSlot).await?.plan.notices;
+            for notice in &notices {
+                if let PlanNotice::Adopted { table, .. } = notice {
+                    prepared.applied.unpublished.retain(|rows| rows.table != *table);
+                }
+            }
+            prepared.warnings = report::adoptions(&notices, false);
+        }
+        if let Some(lost_records) = lost_records {
+            prepared.warnings.extend(lost_records.report(&self.sql, settings).await?);
         }
         // A relay that is reading the slot keeps the periods itself, and another program moves it past the checkpoint.
         let is_idle = self.facts.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none());
@@ -425,9 +503,9 @@ impl Preparation {
                 Some(checkpoint) if is_idle => self.record_setup(settings, checkpoint.position, false).await?,
                 _ => drop(continuity::record_gaps(&self.sql, settings).await?),
             }
-            return Ok((applied, None));
+            return Ok(prepared);
         }
-        let first = at_slot(&server, &applied.slot, &factory::wanted(settings))?;
+        let first = at_slot(&server, &prepared.applied.slot, &factory::wanted(settings))?;
         if is_idle {
             self.record_setup(settings, first.position, true).await?;
         }
@@ -435,7 +513,8 @@ impl Preparation {
             origin::store_horizon(&self.sql, settings, &server, &before_slot, false).await?;
         }
         self.store.claim(&first).await?;
-        Ok((applied, Some(first.position)))
+        prepared.first_position = Some(first.position);
+        Ok(prepared)
     }
 
     async fn record_setup(
@@ -486,8 +565,7 @@ async fn read_facts(sql: &sql::Session, settings: &Settings, wanted: &Wanted) ->
 }
 
 fn refusal<'a>(problems: impl IntoIterator<Item = &'a Finding>) -> CommandError {
-    let messages: Vec<String> = problems.into_iter().map(Finding::to_string).collect();
-    CommandError::with_messages(Exit::SourceRefused, &messages)
+    CommandError::of_findings(Exit::SourceRefused, problems.into_iter().cloned().collect())
 }
 
 /// Creates the DLQ topic if the configuration needs one. Returns a message if this call created it.

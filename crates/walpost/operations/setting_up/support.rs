@@ -5,10 +5,11 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
-use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
 use walpost_postgres::objects::Functions;
 use walpost_postgres::own_records::erased;
+use walpost_postgres::set_up::enqueue::installed::ambiguous_enqueue;
+use walpost_postgres::set_up::enqueue::stale::broken_enqueue;
 use walpost_postgres::set_up::{self, Facts};
 
 use crate::config::Settings;
@@ -37,14 +38,25 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
     Ok(findings)
 }
 
+/// Reports the `enqueue` functions that no longer fit their tables. `expanded` includes the tables of patterns.
+pub(crate) async fn outdated_enqueue(
+    sql: &sql::Session,
+    configured: &Settings,
+    expanded: &Settings,
+) -> Result<Vec<Finding>, PostgresError> {
+    let mut findings = Vec::from_iter(ambiguous_enqueue(sql, expanded.outboxes()).await?);
+    for outbox in wanted::with_enqueue(configured) {
+        findings.extend(broken_enqueue(sql, outbox).await?);
+    }
+    Ok(findings)
+}
+
 /// Returns an error if events may have been erased or dropped, and the role cannot see which.
 pub(crate) async fn hidden_erasures(sql: &sql::Session) -> Result<Option<Finding>, PostgresError> {
     for table in ["erased", "dropped"] {
         if erased::may_read(sql, table).await? == Some(false) {
-            let role = quote_identifier(&inspect::role(sql).await?.name);
             let message = format!("the role cannot read the table, so it could publish {table} events");
-            let remedy = Hint::new("as the owner, run: ")
-                .sql(format!("GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT ON walpost.{table} TO {role}"));
+            let remedy = remedy(sql).await?;
             return Ok(Some(Finding::error(codes::SUPPORT_TABLE_MISSING, format!("walpost.{table}"), message, remedy)));
         }
     }
@@ -53,12 +65,5 @@ pub(crate) async fn hidden_erasures(sql: &sql::Session) -> Result<Option<Finding
 
 /// Returns the next step for a table that the role cannot use.
 pub(crate) async fn remedy(sql: &sql::Session) -> Result<Hint, PostgresError> {
-    let role = role_argument(&inspect::role(sql).await?.name);
-    Ok(Hint::run(format!("init --grant-to {role}")).text(", with the owner's URL in WALPOST_SOURCE__URL"))
-}
-
-/// Returns a role's name as the value of `--grant-to` in a shell.
-pub(crate) fn role_argument(name: &str) -> String {
-    let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
-    if is_plain { name.to_owned() } else { quote_identifier(name) }
+    Ok(Hint::grant_to(&inspect::role(sql).await?.name))
 }

@@ -87,11 +87,7 @@ pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> 
 fn unreadable(subject: &OutboxSubject, table: &Table, role: &str, found: &mut Vec<Finding>) {
     if !table.is_readable {
         let message = format!("the role \"{role}\" cannot read the table, but dead letters reference its rows");
-        let grant = Hint::new("run: ").sql(format!(
-            "GRANT SELECT ON {} TO {}",
-            quote_table(&subject.table),
-            quote_identifier(role)
-        ));
+        let grant = Hint::grant_to(role);
         found.push(Finding::error(codes::OUTBOX_SELECT_DENIED, subject_of(&subject.table), message, grant));
     }
 }

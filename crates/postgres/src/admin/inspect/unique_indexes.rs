@@ -10,7 +10,11 @@ use walpost_core::table::TableName;
 
 use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
+use crate::client::identifier::{quote_identifier, quote_table};
 use crate::client::sql::{Session, field};
+
+/// How many rows show how a column is used.
+const FIRST_ROWS: u32 = 1000;
 
 /// Finds the tables whose schemas and names are the parameters. `place` counts from 1.
 const OUTBOXES: &str = "
@@ -96,6 +100,24 @@ pub async fn read(session: &Session, tables: &[&TableName]) -> Result<BTreeMap<T
         }
     }
     Ok(found)
+}
+
+/// Returns the distinct values that a column has in the table's first rows, or none if the role cannot read them.
+pub async fn first_values(session: &Session, table: &TableName, column: &str) -> Result<Vec<Option<String>>, Error> {
+    // Unlike a cast to text, `format` runs no function of the table's owner.
+    let query = format!(
+        "SET LOCAL row_security = off;
+         SELECT DISTINCT CASE WHEN value IS NULL THEN NULL
+                              WHEN pg_typeof(value) <> 'boolean'::regtype THEN left(format('%s', value), 100)
+                              WHEN format('%s', value) = 't' THEN 'true' ELSE 'false' END
+         FROM (SELECT {} AS value FROM {} LIMIT {FIRST_ROWS}) AS first",
+        quote_identifier(column),
+        quote_table(table)
+    );
+    match session.text_rows(&query).await {
+        Err(error) if error.is_denied() => Ok(Vec::new()),
+        rows => Ok(rows?.iter().map(|row| row.text(0).map(str::to_owned)).collect()),
+    }
 }
 
 /// Returns whether an instance has ever polled the table. The table `walpost.lease` must exist.

@@ -127,7 +127,7 @@ impl ForeignCode {
         })
     }
 
-    fn runs_in_reads(&self) -> bool {
+    pub(crate) fn runs_in_reads(&self) -> bool {
         matches!(self.part, Part::Index | Part::Policy) || (self.part == Part::Constraint && self.is_child)
     }
 }

@@ -9,16 +9,19 @@ use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{Session, field, table_name};
 use crate::own_records::erased::may_read;
-use crate::poll::sql::{oid_of, with_partitions};
-use crate::poll::{Options, Statuses};
+use crate::poll::sql::{Sql, oid_of, with_partitions};
+use crate::poll::{self, Options, Statuses};
 use crate::set_up::access::foreign_code::{self, ForeignCode, Part};
-use crate::set_up::{Caller, PollSource};
+use crate::set_up::{Caller, PollSource, triggers};
 
 /// The SQLSTATE class of a value that its type rejects.
 const DATA_EXCEPTION: &str = "22";
 
 /// The SQLSTATE of a value that its domain rejects.
 const CHECK_VIOLATION: &str = "23514";
+
+const UNDEFINED_COLUMN: &str = "42703";
+const UNDEFINED_FUNCTION: &str = "42883";
 
 /// What the database says about the table, beyond its shape.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +36,12 @@ pub(crate) struct PolledFacts {
     pub(crate) rejected_statuses: Vec<RejectedStatus>,
     /// Its indexes, and those of its partitions.
     pub(crate) indexes: Vec<ExistingIndex>,
+    /// How the names of the indexes end that are missing or do not fit the settings. Only an operator's plan has these.
+    pub(crate) unfit_indexes: Vec<&'static str>,
+    /// Whether an instance may be running that needs other indexes. It is read only if some are unfit.
+    pub(crate) has_other_instance: bool,
+    /// Whether it lacks the triggers that record removed rows, and can have them. It is read only for an operator.
+    pub(crate) may_get_triggers: bool,
     /// The partitions that hold rows, at any depth. They are read only for an operator.
     pub(crate) partitions: Vec<TableName>,
     /// The code of other roles that an administrator's statements could run. It is read only for an operator.
@@ -96,6 +105,8 @@ impl PolledFacts {
         if caller == Caller::Operator {
             facts.foreign_code = foreign_code::of_outbox(session, table).await?;
             facts.partitions = partitions(session, table).await?;
+            facts.may_get_triggers = triggers::may_be_added(session, table).await?;
+            facts.read_unfit_indexes(session, &Sql::new(&source.outbox, options, Some(shape))).await?;
         }
         // Testing a status runs the column's constraints.
         let may_test = !facts.foreign_code.iter().any(|code| matches!(code.part, Part::Constraint | Part::Column));
@@ -108,6 +119,31 @@ impl PolledFacts {
             facts.read_settings(session, table, options),
         )?;
         Ok(facts)
+    }
+
+    async fn read_unfit_indexes(&mut self, session: &Session, sql: &Sql) -> Result<(), Error> {
+        // The planner would run a part of that code.
+        if self.foreign_code.iter().any(ForeignCode::runs_in_reads) {
+            return Ok(());
+        }
+        self.unfit_indexes = match poll::indexes::unfit(session, sql).await {
+            Ok(unfit) => unfit,
+            // No existing index can use a column or a function that the plan has yet to add.
+            Err(error) if matches!(error.sqlstate(), Some(UNDEFINED_COLUMN | UNDEFINED_FUNCTION)) => {
+                poll::indexes::SUFFIXES.to_vec()
+            }
+            // The plan reports a missing privilege, or a column of a wrong type.
+            Err(Error::Server { .. }) => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        if !self.unfit_indexes.is_empty() {
+            self.has_other_instance = match may_read(session, "poller").await? {
+                Some(true) => poll::indexes::has_instance_with_others(session, sql).await?,
+                Some(false) => true,
+                None => false,
+            };
+        }
+        Ok(())
     }
 
     async fn read_settings(&mut self, session: &Session, table: &TableName, options: &Options) -> Result<(), Error> {

@@ -57,6 +57,16 @@ WHERE nspname = 'walpost' AND NOT pg_has_role(nspowner, current_user, 'USAGE') A
          LEFT JOIN pg_namespace ON pg_namespace.nspname = wanted.schema::name
          LEFT JOIN pg_class ON relnamespace = pg_namespace.oid AND relname = wanted.name::name)";
 
+/// The owner of the relay's tables, unless that is the application or an administrator.
+const OWNING_RELAY: &str = "
+SELECT pg_get_userbyid(own.relowner)::text FROM pg_class AS own JOIN pg_namespace AS schema ON schema.oid = relnamespace
+WHERE nspname = 'walpost' AND relname = 'publisher' AND NOT pg_has_role(own.relowner, nspowner, 'USAGE')
+    AND NOT EXISTS (SELECT FROM unnest($1::text[], $2::text[]) AS wanted (schema, name)
+                    JOIN pg_namespace ON pg_namespace.nspname = wanted.schema::name
+                    JOIN pg_class AS outbox
+                        ON outbox.relnamespace = pg_namespace.oid AND outbox.relname = wanted.name::name
+                    WHERE pg_has_role(own.relowner, outbox.relowner, 'USAGE'))";
+
 const REPLICATES: &str = "SELECT rolreplication OR rolsuper FROM pg_roles WHERE rolname::text = $1::text";
 
 /// The declared objects that exist in the schema `walpost`.
@@ -169,6 +179,8 @@ pub(crate) struct Relays {
     /// The application's owner, if it has created the schema for this role, as the short migration does. It needs
     /// privileges on the relay's tables for `pg_dump`, and for the migration of a further outbox.
     pub(crate) schema_lender: Option<String>,
+    /// The relay's role that has created its tables in such a schema. It is read only for `--grant-to`.
+    pub(crate) owning_relay: Option<String>,
 }
 
 impl Relays {
@@ -183,6 +195,7 @@ impl Relays {
         relays.schema_lender = session.query_values(SCHEMA_LENDER, &[&schemas, &names]).await?.pop();
         if let Some(grantee) = &wanted.grant_to {
             relays.grantee_replicates = session.query_values(REPLICATES, &[&grantee]).await?.pop();
+            relays.owning_relay = session.query_values(OWNING_RELAY, &[&schemas, &names]).await?.pop();
         }
         Ok(relays)
     }

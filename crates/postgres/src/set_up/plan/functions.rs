@@ -3,9 +3,9 @@
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 
-use super::Planner;
 use super::ownership::hand_over;
-use crate::client::identifier::quote_literal;
+use super::{Planner, Runner};
+use crate::client::identifier::{do_block, quote_literal};
 use crate::objects::functions::enqueue_name;
 use crate::objects::{Functions, Object, without_schema};
 use crate::set_up::enqueue::{self, Columns};
@@ -19,13 +19,17 @@ impl Planner<'_> {
         if !self.wanted.reads_json || self.facts.has_functions(Functions::Json) {
             return;
         }
-        if is_required || self.with_optional {
+        // After a switch to poll mode, the application's inserts would run them, so no relay's role may own them.
+        let is_relay = self.facts.relays.schema_lender.is_some() && self.runner == Runner::Session;
+        if is_required || (self.with_optional && !is_relay) {
             // They may belong to an administrator, so a migration must not replace them.
             let is_missing = format!(
                 "NOT EXISTS (SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('walpost') AND proname = {})",
                 quote_literal(Functions::Json.name())
             );
             self.add(Step { is_required, ..creation_of(Functions::Json) }.only_if(is_missing));
+        } else {
+            self.plan.is_unfinished = true;
         }
     }
 
@@ -92,7 +96,7 @@ impl Planner<'_> {
             return Err(conflict.clone());
         }
         if self.facts.is_assumed {
-            return enqueue::assuming(wanted, self.new_polled_table());
+            return enqueue::assuming(wanted, self.new_polled_table(), self.wanted.is_polling());
         }
         let columns = match self.facts.table(table) {
             Some(existing) => Columns::of_existing(wanted, existing, self.wanted.is_polling()),
@@ -117,7 +121,11 @@ impl Planner<'_> {
     /// Gives away the trigger function that the step of a new polled table has created.
     pub(super) fn hand_over_trigger_function(&mut self, recipient: &str) {
         let functions = Functions::RemovedRows;
-        self.add(hand_over(Object::Functions(functions), recipient, &targets_of(functions)));
+        let step = hand_over(Object::Functions(functions), recipient, &targets_of(functions));
+        // That step omits the function if another role owns a table that it uses.
+        let if_created =
+            format!("IF to_regproc('walpost.{}') IS NOT NULL THEN\n    {};\nEND IF", functions.name(), step.sql);
+        self.add(Step { sql: do_block("", &if_created), ..step });
     }
 }
 

@@ -10,19 +10,19 @@ use walpost_core::codes;
 use walpost_core::codes::Code;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
+use walpost_core::problem::hint::{Hint, role_argument};
 use walpost_core::router::outbox::Outbox;
 
+use super::privileges::with_url_of;
 use super::{Plan, Planner, subject_of};
 use crate::admin::inspect::Table;
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::objects::{Functions, Object};
 use crate::poll::Options;
 use crate::set_up::facts::polled::PolledFacts;
-use crate::set_up::polled_table::{AUTOVACUUM, NewTable, triggers_sql};
+use crate::set_up::polled_table::{AUTOVACUUM, NewTable};
 use crate::set_up::step::{Execution, Lock};
-use crate::set_up::wanted::POLL;
-use crate::set_up::{Action, PollSource, Step};
+use crate::set_up::{Action, PollSource, Source, Step, triggers};
 
 /// The plan for an existing table.
 struct TablePlanner<'a> {
@@ -33,6 +33,8 @@ struct TablePlanner<'a> {
     facts: &'a PolledFacts,
     /// `server_version_num`.
     version: i32,
+    /// The hint to repeat the command as the table's owner.
+    as_owner: Hint,
     plan: &'a mut Plan,
 }
 
@@ -42,10 +44,33 @@ impl Planner<'_> {
         if let (Some(shape), Some(facts)) = (&inspected.found, &self.facts.polled) {
             let options = &source.options.for_table(shape);
             let version = self.facts.version;
-            let planner = TablePlanner { outbox: &source.outbox, options, shape, facts, version, plan: &mut self.plan };
+            let owner = self.ownership.service_of(&source.outbox.table);
+            let as_owner =
+                Hint::new(with_url_of(owner)).walpost(format!("init --grant-to {}", role_argument(self.relay_role())));
+            let outbox = &source.outbox;
+            let planner = TablePlanner { outbox, options, shape, facts, version, as_owner, plan: &mut self.plan };
             planner.complete(&self.facts.role.name);
         } else if self.may_create_outbox(inspected) {
             self.new_table(source);
+        }
+    }
+
+    /// Adds the triggers to a table of the short migration, if the operator asks for the outbox that setup would
+    /// create.
+    pub(super) fn removal_triggers(&mut self) {
+        let Source::Poll(source) = &self.wanted.source else { return };
+        if !self.wanted.with_outbox || NewTable::of(source).is_err() {
+            return;
+        }
+        let table = &source.outbox.table;
+        let description = format!("adds the triggers that record the removal of unsent rows from {table}");
+        let sql = triggers::for_existing_table(table);
+        let step = Step::new(Action::Alter, Object::Outbox(table.clone()), description, &sql).optional();
+        let is_owned = self.facts.table(table).is_some_and(|table| table.is_owned);
+        if self.facts.is_assumed {
+            self.add(step);
+        } else if is_owned && self.facts.polled.as_ref().is_some_and(|facts| facts.may_get_triggers) {
+            self.add(step.executed(Execution::Locked(table.clone(), Lock::Writers)));
         }
     }
 
@@ -56,19 +81,10 @@ impl Planner<'_> {
             Err(error) => return self.report(*error),
         };
         let recipient = self.ownership.recipient_of_outbox(table);
-        let owner = recipient.unwrap_or(&self.facts.role.name);
         let function = self.facts.schema.function(Functions::RemovedRows.name());
-        match function.filter(|function| function.owner != owner) {
-            // The function's owner would see the deleted rows, and the table's owner could run code as that role.
-            Some(function) => {
-                let message = format!(
-                    "the table gets no triggers, because their function belongs to the role \"{}\". Only the \
-                     statistics will show removed rows, and they can miss a few",
-                    function.owner
-                );
-                self.report(Finding::note(codes::POLL_TRIGGERS_OMITTED, subject_of(table), message, ""));
-            }
-            None => sql += &format!(";\n{}", triggers_sql(table)),
+        // A migration cannot know whether the table is new, so it adds the triggers in a later step.
+        if !self.facts.is_assumed {
+            sql += &format!(";\n{}", triggers::for_new_table(table, recipient));
         }
         self.create_outbox(table, " with its indexes", &sql, recipient);
         let creates_function = function.is_none() && self.facts.schema.may_create;
@@ -114,13 +130,8 @@ impl TablePlanner<'_> {
 
     fn check_privileges(&mut self, role: &str) {
         let table = &self.outbox.table;
-        let role = quote_identifier(role);
         let finding = if !self.facts.may_poll {
-            let remedy = Hint::new("use the relay's role. If this is that role, have the owner run: ").sql(format!(
-                "GRANT USAGE ON SCHEMA {} TO {role}; GRANT {POLL} ON {} TO {role}",
-                quote_identifier(&table.schema),
-                quote_table(table)
-            ));
+            let remedy = Hint::new("use the relay's role. If this is that role, then ").append(Hint::grant_to(role));
             Finding::error(
                 codes::OUTBOX_UPDATE_DENIED,
                 subject_of(table),
@@ -133,7 +144,7 @@ impl TablePlanner<'_> {
                 codes::OUTBOX_UPDATE_DENIED,
                 subject_of(table),
                 message,
-                Hint::new("run: ").sql(format!("ALTER ROLE {role} BYPASSRLS")),
+                Hint::new("run: ").sql(format!("ALTER ROLE {} BYPASSRLS", quote_identifier(role))),
             )
         } else {
             return;

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
+use walpost_core::problem::hint::{Hint, role_argument};
+use walpost_core::table::TableName;
 
 use super::relay_tables::is_in_schema;
-use super::{Difference, Planner, subject_of};
+use super::{Difference, Planner, Runner, subject_of};
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::objects::functions::enqueue_name;
 use crate::objects::tables::{ADVANCE_SEQUENCE, EVENT_NUMBERS, READ_AND_WRITE};
 use crate::objects::{Functions, Object, RelayTable};
+use crate::set_up::facts::privileges::{Privileges, Target};
 use crate::set_up::grants::Grants;
 use crate::set_up::step::Execution;
 use crate::set_up::{Action, Step};
-
-const AS_OWNER: &str = "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL";
 
 impl<'a> Planner<'a> {
     /// Returns the grants on the new schema for the application's owner. The grant option lets it admit other roles.
@@ -122,7 +122,7 @@ impl<'a> Planner<'a> {
 
     /// Plans `--grant-to`.
     pub(super) fn relay_privileges(&mut self) {
-        let Some(name) = &self.wanted.grant_to else { return };
+        let Some(name) = &self.wanted.grant_to else { return self.note_own_privileges() };
         let role = quote_identifier(name);
         let replicates = self.facts.relays.grantee_replicates;
         if replicates.is_none() && !self.facts.is_assumed {
@@ -131,8 +131,8 @@ impl<'a> Planner<'a> {
             let remedy = Hint::new("create it with: ").sql(format!("CREATE ROLE {role} LOGIN{attribute} PASSWORD '…'"));
             return self.report(Finding::error(codes::ROLE_MISSING, "--grant-to", message, remedy));
         }
-        let description = format!("grants the relay's privileges to the role \"{name}\"");
-        self.add(grant(name, &description, &self.relay_grants(name).sql()));
+        self.grant_to_relay(name);
+        self.note_former_relay(name);
         if replicates != Some(false) || self.wanted.wal().is_none() {
             return;
         }
@@ -149,43 +149,113 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn relay_grants<'r>(&self, role: &'r str) -> Grants<'r> {
-        let mut grants = Grants::to(role);
+    /// Plans the grants that the session's role may make, and reports the others.
+    fn grant_to_relay(&mut self, name: &str) {
+        let unknown = Privileges::default();
+        let known = if self.runner == Runner::Administrator { &unknown } else { &self.facts.privileges };
+        let grants = self.relay_grants(name, known);
+        if let Some(sql) = grants.sql() {
+            self.plan.repeats_grants = grants.has_all;
+            self.add(grant(name, &format!("grants the relay's privileges to the role \"{name}\""), &sql));
+        }
+        for (owner, statements) in &grants.for_owners {
+            let message = format!(
+                "the role \"{name}\" lacks privileges that the role \"{}\" may not grant",
+                self.facts.role.name
+            );
+            let hint = Hint::new(format!(
+                "run this command with the URL of the role \"{owner}\" in WALPOST_SOURCE__URL, or let that role run: "
+            ));
+            let finding =
+                Finding::error(codes::GRANT_NEEDS_OWNER, "--grant-to", message, hint.sql(statements.join("; ")));
+            self.plan.missing_privileges.push(finding);
+        }
+    }
+
+    fn relay_grants<'r>(&self, role: &'r str, known: &'r Privileges) -> Grants<'r> {
+        let mut grants = Grants::to(role, known);
         grants.connect();
         let mut tables: Vec<RelayTable> = self.wanted.tables.iter().map(|(table, _)| *table).collect();
         tables.retain(|table| self.will_have(*table));
         let functions = self.functions_of_relay();
         if !tables.is_empty() || !functions.is_empty() {
-            grants.schema("walpost");
+            grants.schema("USAGE", "walpost");
         }
-        for name in tables.iter().flat_map(|table| table.qualified_names()) {
-            grants.table(READ_AND_WRITE, &name);
+        // After the short migration, the relay's role also creates the tables of later releases.
+        if self.facts.relays.owning_relay.is_some() {
+            grants.schema("CREATE", "walpost");
+        }
+        for name in tables.iter().flat_map(|table| table.declaration().names) {
+            grants.own_table(READ_AND_WRITE, name);
+        }
+        // Every relay must skip the events that these list. PUBLIC may read them, unless a restore has dropped that.
+        for table in [RelayTable::Erased, RelayTable::Dropped] {
+            let target = Target::Table(TableName { schema: "walpost".to_owned(), table: table.name().to_owned() });
+            let is_hidden = self.facts.privileges.on(&target, "SELECT").iter().any(|privilege| !privilege.is_held);
+            if is_hidden && !tables.contains(&table) {
+                grants.own_table("SELECT", table.name());
+            }
         }
         if tables.iter().any(|table| table.declaration().is_support) {
-            grants.untested(&format!("{ADVANCE_SEQUENCE} ON ALL SEQUENCES IN SCHEMA walpost"));
+            grants.sequences(&Vec::from_iter(tables.iter().filter_map(|table| table.declaration().sequence)));
         }
-        if !functions.is_empty() {
-            grants.untested(&format!("EXECUTE ON FUNCTION {}", functions.join(", ")));
+        for name in functions {
+            grants.function(name);
         }
         for table in self.wanted.outboxes() {
-            grants.schema(&table.schema);
-            grants.table(self.wanted.privileges_on_outbox(), &quote_table(table));
+            grants.schema("USAGE", &table.schema);
+            grants.outbox(self.wanted.privileges_on_outbox(), table);
         }
         grants
     }
 
-    /// Returns the qualified names of the functions that exist after the plan, and that the relay calls.
-    fn functions_of_relay(&self) -> Vec<String> {
+    /// Returns the functions that exist after the plan, and that the relay calls.
+    fn functions_of_relay(&self) -> Vec<&'static str> {
         let mut names = Vec::new();
         for (functions, is_called) in [
             (Functions::Partitions, self.wanted.wal().is_some()),
             (Functions::PartitionDrop, self.controls_partitions()),
         ] {
             if is_called && (self.facts.has_functions(functions) || self.plan.creates(&Object::Functions(functions))) {
-                names.extend(functions.declaration().called_by_relay.iter().map(|name| format!("walpost.{name}")));
+                names.extend(functions.declaration().called_by_relay);
             }
         }
         names
+    }
+
+    /// Says how to retire a role that owns the relay's tables. Setup itself changes no owner.
+    fn note_former_relay(&mut self, name: &str) {
+        let Some(owner) = self.facts.relays.owning_relay.as_ref().filter(|owner| *owner != name) else { return };
+        let message = format!(
+            "the role \"{owner}\" owns the relay's tables, so DROP OWNED BY that role would drop them, with all failed \
+             and deferred events"
+        );
+        let hint = Hint::new("before you drop that role, let a member of both roles run this in this database: ")
+            .sql(format!("REASSIGN OWNED BY {} TO {}", quote_identifier(owner), quote_identifier(name)));
+        self.report(Finding::note(codes::TABLES_OF_OTHER_ROLE, "schema walpost", message, hint));
+    }
+
+    /// Notes the first outbox on which the session's role lacks a relay's privileges. WAL mode streams without them.
+    fn note_own_privileges(&mut self) {
+        let known = &self.facts.privileges;
+        let needed = self.wanted.privileges_on_outbox();
+        let lacks_any = |table: &&TableName| {
+            let mut all = known.on(&Target::Table((*table).clone()), needed);
+            all.extend(known.on(&Target::Schema(table.schema.clone()), "USAGE"));
+            all.iter().any(|privilege| !privilege.is_held)
+        };
+        let Some(table) = self.wanted.wal().and_then(|wal| wal.outboxes.iter().find(lacks_any)) else { return };
+        let role = &self.facts.role.name;
+        let message = format!(
+            "the role \"{role}\" lacks {needed} on the table, or USAGE on its schema, so commands such as replay and \
+             prune fail"
+        );
+        self.report_unfinished(Finding::note(
+            codes::OUTBOX_SELECT_DENIED,
+            subject_of(table),
+            message,
+            Hint::grant_to(role),
+        ));
     }
 
     /// Reports the privileges that the role lacks, so that the server does not reject the plan halfway through.
@@ -205,6 +275,7 @@ impl<'a> Planner<'a> {
                 .text(" instead, and run this command as the relay's role");
             missing.push(Finding::error(codes::ROLE_LACKS_REPLICATION, "source.url", message, remedy));
         }
+        missing.append(&mut self.plan.missing_privileges);
         self.plan.missing_privileges = missing;
     }
 
@@ -212,16 +283,19 @@ impl<'a> Planner<'a> {
         let place = self.plan.steps.iter().find_map(|step| self.forbidden_place(step))?;
         let message = format!("the role \"{}\" lacks the CREATE privilege on {place}", self.facts.role.name);
         let lacks_outbox = self.facts.outboxes.iter().any(|inspected| inspected.found.is_none());
-        if self.wanted.is_polling() && !lacks_outbox {
-            return Some(Finding::error(codes::ROLE_LACKS_CREATE, "source.url", message, AS_OWNER));
-        }
         let is_first = !self.facts.schema.exists && self.facts.slot.is_none() && self.facts.publications.is_empty();
+        let is_repair = self.facts.schema.exists && !self.facts.publications.is_empty();
+        if (self.wanted.is_polling() || is_repair) && !lacks_outbox {
+            let schema = self.facts.privileges.on(&Target::Schema("walpost".to_owned()), "CREATE").pop();
+            let owner = schema.map(|privilege| privilege.owner.as_str());
+            return Some(Finding::error(codes::ROLE_LACKS_CREATE, "source.url", message, self.as_owner(owner)));
+        }
         let remedy = Hint::new("let the owner run the SQL from: ")
             .walpost(format!(
                 "config sql{}{} --grant-to {}",
                 if is_first && self.wanted.fits_short_migration() { " --short" } else { "" },
                 if lacks_outbox { " --with-outbox" } else { "" },
-                quote_identifier(&self.facts.role.name)
+                role_argument(self.relay_role())
             ))
             .text(", with any other options that you gave init, then run: ")
             .walpost("init");
@@ -253,26 +327,52 @@ impl<'a> Planner<'a> {
                 continue;
             }
             let is_altered = self.wanted.is_polling() && self.plan.steps.iter().any(changes_outbox);
-            if is_altered {
-                let message = format!("the role \"{name}\" does not own {table}");
-                missing.push(Finding::error(codes::ROLE_NOT_TABLE_OWNER, "source.url", message, AS_OWNER));
-            } else if self.is_unpublished(table) {
-                let message = format!("the role \"{name}\" does not own {table}, so it cannot publish it");
-                let remedy = Hint::new("let the owner run the SQL from: ")
-                    .walpost(format!(
-                        "config sql --grant-to {}",
-                        quote_identifier(self.wanted.grant_to.as_deref().unwrap_or(name))
-                    ))
-                    .text(format!(", or grant the owner's role to \"{name}\""));
-                missing.push(Finding::error(codes::ROLE_NOT_TABLE_OWNER, "source.url", message, remedy));
-            }
-            if self.wanted.grant_to.is_some() {
-                // Without ownership, GRANT only prints a warning and grants nothing.
-                let message = format!("cannot grant privileges: the role \"{name}\" does not own the table");
-                missing.push(Finding::error(codes::GRANT_NEEDS_OWNER, subject_of(table), message, AS_OWNER));
-            }
+            let mut message = format!("the role \"{name}\" does not own {table}");
+            let remedy = if self.is_unpublished(table) {
+                message += ", so it cannot publish it";
+                Hint::new("let the owner run the SQL from: ")
+                    .walpost(format!("config sql --grant-to {}", role_argument(self.relay_role())))
+                    .text(format!(", or grant the owner's role to \"{name}\""))
+            } else if self.plans_enqueue_for(table) {
+                message += ", so it must not own the function with which the application writes there";
+                Hint::new(with_url_of(self.ownership.service_of(table)))
+                    .walpost("init --with-enqueue")
+                    .text(", or let that role run the SQL from: ")
+                    .walpost(format!("config sql --with-enqueue --grant-to {}", role_argument(self.relay_role())))
+            } else if is_altered {
+                self.as_owner(self.ownership.service_of(table))
+            } else {
+                continue;
+            };
+            missing.push(Finding::error(codes::ROLE_NOT_TABLE_OWNER, "source.url", message, remedy));
         }
         missing
+    }
+
+    fn plans_enqueue_for(&self, table: &TableName) -> bool {
+        let mut wanted = self.wanted.enqueue.iter().filter(|enqueue| enqueue.outbox.table == *table);
+        let Some(name) = wanted.next().map(|enqueue| enqueue_name(&enqueue.outbox)) else { return false };
+        self.plan.steps.iter().any(|step| matches!(&step.object, Object::Enqueue(other) if other == name))
+    }
+
+    /// Returns the role that `--grant-to` names. Without it, the session's role is taken for the relay's.
+    pub(super) fn relay_role(&self) -> &str {
+        self.wanted.grant_to.as_deref().unwrap_or(&self.facts.role.name)
+    }
+
+    /// Returns the hint to let an owner apply the plan.
+    fn as_owner(&self, owner: Option<&str>) -> Hint {
+        Hint::new(with_url_of(owner))
+            .walpost(format!("init --grant-to {}", role_argument(self.relay_role())))
+            .text(", with any other options that you gave. With --dry-run, this command prints the SQL instead")
+    }
+}
+
+/// Introduces a command that another role must run.
+pub(super) fn with_url_of(owner: Option<&str>) -> String {
+    match owner {
+        Some(owner) => format!("with the URL of the role \"{owner}\" in WALPOST_SOURCE__URL, run: "),
+        None => "with the owner's URL in WALPOST_SOURCE__URL, run: ".to_owned(),
     }
 }
 

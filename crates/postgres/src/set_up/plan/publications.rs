@@ -44,12 +44,10 @@ impl Planner<'_> {
                 Some(_) if tables.is_empty() => {}
                 Some(publication) if publication.all_tables => {
                     let message = format!("the publication \"{name}\" excludes {}", table_list(tables));
-                    self.report(Finding::error(
-                        codes::OUTBOX_NOT_PUBLISHED,
-                        SUBJECT,
-                        message,
-                        "remove the outbox from its EXCEPT clause",
-                    ));
+                    let hint = "remove the outbox from its EXCEPT clause. The rows that it gets until then are not in \
+                                the stream, and the catalog shows no trace of that, so also add [outbox.backfill] to \
+                                publish them";
+                    self.report(Finding::error(codes::OUTBOX_NOT_PUBLISHED, SUBJECT, message, hint));
                 }
                 Some(_) => self.extend_publication(name, tables),
             }

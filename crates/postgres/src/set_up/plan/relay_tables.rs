@@ -90,12 +90,8 @@ impl Planner<'_> {
     fn existing_leases(&mut self) {
         let schema = &self.facts.schema;
         if !schema.is_usable(RelayTable::Leases) {
-            let role = quote_identifier(&self.facts.role.name);
             let message = "the role cannot read and write walpost.lease and walpost.poller";
-            let remedy = Hint::new("as their owner, run: ").sql(format!(
-                "GRANT USAGE ON SCHEMA walpost TO {role}; GRANT {READ_AND_WRITE} ON {} TO {role}",
-                RelayTable::Leases.qualified_names().join(", ")
-            ));
+            let remedy = Hint::grant_to(&self.facts.role.name);
             self.plan.missing_relay_privileges.push(Finding::error(
                 codes::LEASE_TABLE_DENIED,
                 "walpost.lease",
@@ -108,7 +104,7 @@ impl Planner<'_> {
         }
         let message = "walpost.poller has no column for the settings of the instances, so they cannot detect one with \
                        another sink type, key or ordering";
-        self.report(Finding::warning(
+        self.report_unfinished(Finding::warning(
             codes::POLL_SETTINGS_UNRECORDED,
             "walpost.poller",
             message,

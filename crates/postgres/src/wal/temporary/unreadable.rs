@@ -16,7 +16,7 @@ use crate::client::sql::Session;
 /// A relay that has failed stands right before that change, so a short read finds it.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 
-const UNDEFINED_OBJECT: &str = "42704";
+pub(super) const UNDEFINED_OBJECT: &str = "42704";
 
 const HAS_NEWER_PUBLICATION: &str = "
 SELECT EXISTS (

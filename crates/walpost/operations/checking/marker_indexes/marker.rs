@@ -2,7 +2,7 @@
 //!
 //! The catalog does not say who writes a column, so this goes by names, types and defaults.
 
-use walpost_postgres::admin::inspect::unique_indexes::{Category, Column};
+use walpost_postgres::admin::inspect::unique_indexes::{Category, Column, UniqueIndex};
 
 use super::predicate::{Test, constant};
 use crate::operations::checking::status_words::{is_mark_name, may_delay_or_cancel, means_sent, means_skipped};
@@ -96,6 +96,29 @@ impl<'a> Marker<'a> {
             _ => return None,
         };
         Some(Self { column, is_guessed: true, change })
+    }
+
+    /// Returns whether the rows can show that a relay sets the column. The application sets `deleted_at` too. An index
+    /// with a status in its key would allow only one published row, so it is more likely about the event's own status.
+    pub(super) fn may_be_shown_by_rows(&self, index: &UniqueIndex) -> bool {
+        let is_status_in_key = self.change == Change::Advanced && index.keys.contains(&self.column.name);
+        !self.is_guessed && !is_status_in_key
+    }
+
+    /// Returns whether these values of the column are the work of a relay.
+    pub(super) fn is_shown_by(&self, values: &[Option<String>]) -> bool {
+        let is_boolean = self.column.category == Category::Boolean;
+        let mut texts = values.iter().flatten();
+        match self.change {
+            Change::Cleared if is_boolean => texts.any(|value| value == "false"),
+            Change::Cleared => values.contains(&None),
+            Change::Set => texts.any(|value| !self.starts_as(value) && value != "0" && !value.ends_with("infinity")),
+            Change::Advanced => {
+                let is_of_relay =
+                    |value: &String| means_sent(value) || self.starts_as(value) || means_unfinished(value);
+                texts.clone().any(|value| means_sent(value)) && texts.all(is_of_relay)
+            }
+        }
     }
 
     /// Returns whether each new row has NULL. An application may write false to a boolean instead.

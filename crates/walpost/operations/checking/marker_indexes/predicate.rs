@@ -65,6 +65,25 @@ pub(super) fn constant(expression: &str) -> Option<String> {
     }
 }
 
+/// Returns the names of the functions that an expression calls. A cast is none.
+pub(super) fn functions(expression: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    for pair in tokens(expression).windows(2) {
+        if let [Token::Name(name), Token::Open] = pair {
+            names.push(name.clone());
+        }
+    }
+    names
+}
+
+/// Returns whether a condition, as a person has written it, names a column.
+pub(super) fn mentions(condition: &str, column: &str) -> bool {
+    tokens(condition).iter().any(|token| match token {
+        Token::Name(word) | Token::Syntax(word) => word.eq_ignore_ascii_case(column),
+        _ => false,
+    })
+}
+
 impl Condition {
     fn of(tokens: Vec<Token>) -> Self {
         let mut names = Vec::new();

@@ -11,6 +11,7 @@ use walpost_postgres::own_records::{erased, origin};
 use super::apply;
 use crate::backends::factory;
 use crate::config::Settings;
+use crate::operations::recovering::backfill;
 use crate::operations::rows::changes;
 use crate::operations::rows::origin::{advance_sequences, is_own};
 
@@ -24,6 +25,7 @@ pub(crate) async fn claim(
 ) -> Result<(), PostgresError> {
     if is_own(sql, settings, server, checkpoint).await? {
         erased::follow_renames(sql).await?;
+        backfill::follow_renames(sql, settings).await?;
     } else {
         apply(sql, settings, Occasion::OtherServer).await?;
         origin::discard(sql, settings.name()).await?;

@@ -79,6 +79,16 @@ fn message(change: Change) -> &'static str {
             "a partition was detached and attached again. Rows are missing only if they were inserted into it in between, \
              or it was unlogged"
         }
+        Change::BeforeSlot => "events were written before the replication slot existed, so they are not published",
+        Change::MaybeBeforeSlot => {
+            "events may have been written before the replication slot existed. walpost could not compare the table \
+             with a copy of the slot, which needs SELECT and a free slot"
+        }
+        Change::SlotUnreadable => "the slot could not be read and was replaced, so the events in it are not published",
+        Change::RecordsLost => {
+            "walpost's tables were dropped, and any failed or deferred events went with them. So did the lists of \
+             dropped and erased events, which walpost can now send again"
+        }
         Change::Unknown => {
             "rows may have missed the stream while the table was unpublished, bypassed or not in the relay's file"
         }
@@ -110,7 +120,7 @@ pub(crate) fn adoptions(notices: &[PlanNotice], has_reader: bool) -> Vec<Finding
 /// Returns one of those warnings.
 pub(crate) fn adoption(table: &TableName, change: Change, has_reader: bool) -> Finding {
     let finding = Finding { severity: Severity::Warning, ..describe(table, change, change.certainty()) };
-    if has_reader && change != Change::Unlisted {
+    if has_reader && !matches!(change, Change::Unlisted | Change::RecordsLost) {
         return finding.also(LET_THE_READER_PASS);
     }
     finding.also(replay("walpost reports this as a gap. Once the relay runs, to send the rows", table))
@@ -139,13 +149,19 @@ fn choices(open: &OpenGap, circumstances: &Circumstances) -> Hint {
     let table = &open.table;
     let details = &open.gap.details;
     // Unlike a rewrite, a publication that may be newer than the backlog has often cost rows.
-    let is_usually_harmless = details.certainty == Certainty::Possible && details.change != Change::NewerThanBacklog;
+    let has_often_cost_rows =
+        matches!(details.change, Change::NewerThanBacklog | Change::MaybeBeforeSlot | Change::RecordsLost);
+    let is_usually_harmless = details.certainty == Certainty::Possible && !has_often_cost_rows;
     if circumstances.has_new_deletes || details.has_rows_elsewhere {
         let send = replay("to send the rows that the table still has", table);
         if is_usually_harmless {
             return accept("if you know that the change was harmless", table).also(send);
         }
         return send.also(accept("others may have been removed, so to end this report afterwards", table));
+    }
+    if details.change == Change::BeforeSlot {
+        let restored = accept("if they must not be sent, as in a restored copy of a database", table);
+        return replay("to send them", table).also(restored);
     }
     let compare = match (circumstances.can_compare, is_usually_harmless) {
         (false, _) => Hint::default(),

@@ -87,7 +87,7 @@ impl OutboxAnalysis {
             serial: gap.find_serial(sql).await?,
             ..TableFacts::default()
         };
-        let access_error = tables::access_error(sql, name, &access, codes::FILL_ROW_SECURITY).await?;
+        let access_error = tables::access_error(sql, outbox, &access, codes::FILL_ROW_SECURITY).await?;
         Ok(Some(Self { facts, access_error, shape, gap, changes, scan: None, choice: None }))
     }
 

@@ -3,6 +3,9 @@
 //! PostgreSQL cannot do that for a partitioned table. Each partition therefore gets its index first, and the table's
 //! own index then only attaches those.
 
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use super::TablePlanner;
@@ -16,23 +19,80 @@ use crate::set_up::step::{Execution, Lock};
 use crate::set_up::{Action, Step};
 
 impl<'a> TablePlanner<'a> {
-    /// Adds the steps that create the missing indexes, and replace those that an interrupted build left invalid.
+    /// Adds the steps that create the missing indexes, and replace those that are invalid or outdated.
     pub(super) fn indexes(&mut self) {
-        let table = &self.outbox.table;
-        let is_partitioned = self.shape.kind == 'p';
+        let mut existing = Vec::new();
         for index in self.wanted_indexes() {
-            match self.existing(&index) {
-                Some(found) if found.is_valid && index.suffix != ID_INDEX => continue,
-                Some(found) if is_partitioned => self.drop_index(found, Execution::Locked(table.clone(), Lock::All)),
-                Some(found) => self.drop_index(found, Execution::Concurrent),
-                None => {}
+            if index.suffix != ID_INDEX && self.existing(&index).any(|found| found.is_valid) {
+                existing.push(index);
+                continue;
             }
-            if is_partitioned {
-                self.build_on_partitions(&index);
-            } else {
-                self.build(&index, table, index.name_on(table));
+            for found in Vec::from_iter(self.existing(&index)) {
+                self.drop_own_index(found, "unusable");
             }
+            self.build_own_index(&index, index.name_on(&self.outbox.table));
         }
+        let first_replacement = self.plan.steps.len();
+        for index in &existing {
+            self.replace_if_outdated(index);
+        }
+        let replacements = self.plan.steps.split_off(first_replacement);
+        self.add_replacements(replacements);
+    }
+
+    /// Builds the new index before it drops the old one, because no instance starts while an index is missing.
+    fn replace_if_outdated(&mut self, index: &Index) {
+        let name = index.hashed_name_on(&self.outbox.table);
+        let (valid, invalid): (Vec<_>, Vec<_>) = self.existing(index).partition(|found| found.is_valid);
+        for found in invalid {
+            self.drop_own_index(found, "unusable");
+        }
+        // An interrupted replacement may have left both.
+        let has_replacement = valid.iter().any(|found| found.name == name);
+        if !has_replacement && !self.facts.unfit_indexes.contains(&index.suffix) {
+            return;
+        }
+        if !has_replacement {
+            self.build_own_index(index, name.clone());
+        }
+        for found in valid.into_iter().filter(|found| found.name != name) {
+            self.drop_own_index(found, "outdated");
+        }
+    }
+
+    /// A relay publishes with outdated indexes too, so an obstacle is only a warning.
+    fn add_replacements(&mut self, steps: Vec<Step>) {
+        if steps.is_empty() {
+            return;
+        }
+        let (cause, hint) = if self.facts.has_other_instance {
+            let hint = Hint::new("replace or stop those instances. Then, ").append(self.as_owner.clone());
+            ("an instance with other settings may be running, which needs them", hint)
+        } else if !self.shape.is_owned {
+            let sql = Vec::from_iter(steps.iter().map(|step| step.sql.as_str())).join("; ");
+            let by_hand = Hint::new("or let that role run these statements one at a time: ").sql(sql);
+            ("only the table's owner can replace them", self.as_owner.clone().also(by_hand))
+        } else {
+            return self.plan.steps.extend(steps.into_iter().map(Step::optional));
+        };
+        let message = format!("the indexes were built for other settings, and stay as they are, because {cause}");
+        self.report(Severity::Warning, codes::POLL_INDEX_UNUSED, &message, hint);
+        self.plan.is_unfinished = true;
+    }
+
+    fn build_own_index(&mut self, index: &Index, name: String) {
+        if self.shape.kind == 'p' {
+            self.build_on_partitions(index, name);
+        } else {
+            self.build(index, &self.outbox.table, name);
+        }
+    }
+
+    fn drop_own_index(&mut self, index: &ExistingIndex, state: &str) {
+        let is_partitioned = self.shape.kind == 'p';
+        let table = self.outbox.table.clone();
+        let execution = if is_partitioned { Execution::Locked(table, Lock::All) } else { Execution::Concurrent };
+        self.drop_index(index, state, execution);
     }
 
     fn wanted_indexes(&self) -> Vec<Index> {
@@ -53,29 +113,30 @@ impl<'a> TablePlanner<'a> {
         self.facts.indexes.iter().filter(move |index| index.table == *table)
     }
 
-    fn existing(&self, index: &Index) -> Option<&'a ExistingIndex> {
-        let mut named = self.own_indexes().filter(|found| found.name.ends_with(index.suffix));
+    fn existing(&self, index: &Index) -> impl Iterator<Item = &'a ExistingIndex> + use<'a> {
+        let suffix = index.suffix;
+        let named = self.own_indexes().filter(move |found| found.name.ends_with(suffix));
         // If the outbox is itself a partition, it cannot drop the ID index of its parent.
-        named.find(|found| !(found.is_attached && index.suffix == ID_INDEX))
+        named.filter(move |found| !(found.is_attached && suffix == ID_INDEX))
     }
 
-    fn build_on_partitions(&mut self, index: &Index) {
+    fn build_on_partitions(&mut self, index: &Index, name: String) {
         let facts = self.facts;
         for partition in &facts.partitions {
-            let name = index.name_on_partition(partition);
+            let name = index.hashed_name_on(partition);
             // An attached index is dropped together with the table's.
             let mut unattached = facts.indexes.iter().filter(|found| !found.is_attached);
             match unattached.find(|found| found.table == *partition && found.name == name) {
                 Some(found) if found.is_valid => continue,
-                Some(found) => self.drop_index(found, Execution::Concurrent),
+                Some(found) => self.drop_index(found, "unusable", Execution::Concurrent),
                 None => {}
             }
             self.build(index, partition, name);
         }
         let table = &self.outbox.table;
-        let name = index.name_on(table);
+        let sql = index.create_as(table, &name);
         let description = format!("the index {} from those of the partitions", quote_identifier(&name));
-        let step = Step::new(Action::Create, Object::Index(name), description, &index.create(table));
+        let step = Step::new(Action::Create, Object::Index(name), description, &sql);
         self.plan.steps.push(step.executed(Execution::Locked(table.clone(), Lock::Writers)));
     }
 
@@ -87,11 +148,11 @@ impl<'a> TablePlanner<'a> {
         self.plan.steps.push(step.executed(Execution::Concurrent));
     }
 
-    fn drop_index(&mut self, index: &ExistingIndex, execution: Execution) {
+    fn drop_index(&mut self, index: &ExistingIndex, state: &str, execution: Execution) {
         let name = quote_identifier(&index.name);
         let concurrently = if execution == Execution::Concurrent { " CONCURRENTLY" } else { "" };
         let sql = format!("DROP INDEX{concurrently} {}.{name}", quote_identifier(&index.table.schema));
-        let description = format!("drops the unusable index {name}");
+        let description = format!("drops the {state} index {name}");
         let step = Step::new(Action::Drop, Object::Index(index.name.clone()), description, &sql);
         self.plan.steps.push(step.executed(execution));
     }

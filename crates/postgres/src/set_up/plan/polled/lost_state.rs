@@ -8,7 +8,7 @@ use super::TablePlanner;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::poll::Columns;
 
-const KEEP_COLUMNS: &str = "add poll mode's columns and indexes to your ORM's model";
+const KEEP_COLUMNS: &str = "keep your ORM from migrating the table, as `walpost man --read frameworks` shows";
 
 impl TablePlanner<'_> {
     /// Reports an error if the sent rows would be published again, and a note if only their schedule is lost.
