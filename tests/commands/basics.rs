@@ -222,16 +222,14 @@ fn runs_with_minimal_privileges() {
     let mut rig = Rig::ready("humble", &["public.outbox"]);
     let role = use_minimal_role(&mut rig);
     rig.call(&["run"]).assert_said(4, &["permission denied", "--grant-to"]);
-    rig.call(&["check"]).assert_said(
-        5,
-        &["walpost.checkpoint", "walpost.dead_letter", &format!("GRANT USAGE ON SCHEMA walpost TO \"{role}\"")],
-    );
+    rig.call(&["check"])
+        .assert_said(5, &["walpost.checkpoint", "walpost.dead_letter", &format!("walpost init --grant-to {role}")]);
     rig.sql(&format!("GRANT USAGE ON SCHEMA walpost TO {role}"));
     rig.sql(&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.checkpoint, walpost.dead_letter TO {role}"));
     rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     publish_and_stop(&rig, 0);
     rig.call(&["checkpoint", "show"]).assert_success();
-    rig.call(&["init"]).assert_said(0, &[wording::INIT_NOTHING_TO_DO]);
+    rig.call(&["init"]).assert_said(0, &[&format!("walpost init --grant-to {role}")]);
 }
 
 #[test]

@@ -128,3 +128,23 @@ fn instances_that_create_the_slot_together_do_not_race() {
     }
     assert_published(&shop, [1]);
 }
+
+#[test]
+#[ignore = "slow: starts two servers"]
+fn an_update_hides_no_gap_and_a_delete_that_may_be_rolled_back_is_only_a_warning() {
+    let shop = migrated();
+    write(&shop, 1);
+    shop.sql(Role::Owner, "UPDATE outbox SET type = type").unwrap();
+    call(&shop, "init").assert_said(0, &[GAP]);
+    assert_gap_is_closed_by_replay(&shop);
+
+    let shop = migrated();
+    create_slot(&shop, "walpost");
+    write(&shop, 1);
+    shop.sql(Role::Owner, "BEGIN; DELETE FROM outbox; ROLLBACK").unwrap();
+    eventually("the statistics", || {
+        shop.value("SELECT pg_stat_get_tuples_deleted('outbox'::regclass)").unwrap() == "1"
+    });
+    let init = call(&shop, "init");
+    assert!(says(&init, "[outbox_rows_maybe_skipped] … rolled back") && !says(&init, GAP), "{init:?}");
+}

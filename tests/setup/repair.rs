@@ -33,7 +33,7 @@ fn outdated_indexes_are_replaced_unless_an_instance_needs_them() {
 
     relay.stop(LIMIT).unwrap().assert_success();
     call(&shop, "init").assert_said(0, &["[poll_index_unused]", "shop_owner", "CREATE INDEX CONCURRENTLY"]);
-    call_as(&shop, Role::Owner, REPAIR).assert_said(0, &["drops the outdated index"]);
+    call_as(&shop, Role::Owner, REPAIR).assert_said(0, &["Dropping the outdated index"]);
     assert!(!says(&call(&shop, "check"), "[poll_index_unused]"));
     call_as(&shop, Role::Owner, REPAIR).assert_said(0, &["already set up"]);
 }
@@ -181,4 +181,29 @@ fn old_rows_are_noted_until_a_retention_is_set() {
         assert!(!says(&call(&shop, "check"), "[outbox_never_cleaned]"));
         assert_eq!(shop.value("SELECT count(*) FROM outbox").unwrap(), "30000");
     }
+}
+
+#[test]
+#[ignore = "slow: starts a server"]
+fn a_dropped_index_names_its_owner_and_a_dropped_dlq_table_is_a_gap() {
+    let shop = set_up(Mode::Wal);
+    write(&shop, 1);
+    call(&shop, "run --drain").assert_success();
+    shop.sql(Role::Relay, "DROP INDEX walpost.dead_letter_open").unwrap();
+    call_as(&shop, Role::Owner, REPAIR).assert_said(4, &["[role_not_table_owner] … the role \"walpost\""]);
+    call(&shop, "init").assert_success();
+
+    shop.sql(Role::Relay, "DROP TABLE walpost.dead_letter").unwrap();
+    call_as(&shop, Role::Owner, REPAIR).assert_said(0, &["failed or deferred events went with them"]);
+    assert!(says(&call(&shop, "check"), "[outbox_rows_maybe_skipped]"));
+}
+
+#[test]
+#[ignore = "slow: starts a server"]
+fn dropped_triggers_are_added_again() {
+    let shop = empty(Mode::Poll);
+    migrate(&shop, &LONG).unwrap();
+    shop.sql(Role::Owner, "DROP TRIGGER walpost_deleted ON outbox; DROP TRIGGER walpost_truncated ON outbox").unwrap();
+    assert!(!says(&call_as(&shop, Role::Owner, REPAIR), "already set up"));
+    assert_eq!(shop.value(TRIGGERS).unwrap(), "2");
 }

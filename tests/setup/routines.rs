@@ -121,6 +121,9 @@ fn events_from_before_the_first_start_are_published_or_reported() {
         call(&shop, "status").assert_success();
         relay.stop(LIMIT).unwrap().assert_success();
         assert_published(&shop, [1, 2]);
+        call_as(&shop, Role::Owner, "init --with-prune --grant-to walpost").assert_success();
+        call(&shop, "prune --older-than published --yes").assert_success();
+        assert_eq!(shop.value("SELECT count(*) FROM outbox").unwrap(), "0");
     });
 }
 
@@ -228,7 +231,13 @@ fn a_new_role_takes_over_with_the_waiting_events() {
         let granted = call_as(&shop, Role::Owner, "init --grant-to walpost_new");
         granted.assert_success();
         assert_eq!(says(&granted, "REASSIGN OWNED BY"), set_up == SetUp::Short, "{granted:?}");
-        shop.sql(Role::Administrator, &sql_of_manual("Replace the relay's role")).unwrap();
+        let mut hand_over = sql_of_manual("Replace the relay's role");
+        if set_up != SetUp::Init {
+            // The administrator of a managed service may drop such a role, but is no superuser.
+            let administrator = "CREATE ROLE admin IN ROLE walpost, walpost_new, shop_owner; SET ROLE admin;";
+            hand_over = format!("{administrator} {}", hand_over.replace("DROP ROLE", "RESET ROLE; DROP ROLE"));
+        }
+        shop.sql(Role::Administrator, &hand_over).unwrap();
 
         shop.create_topic("invoice").unwrap();
         let relay = shop.start_instance().unwrap();

@@ -59,6 +59,9 @@ pub(super) fn write(shop: &Ordinary, digit: u8) {
 #[track_caller]
 pub(super) fn assert_published(shop: &Ordinary, digits: impl IntoIterator<Item = u8>) {
     let mut records = shop.consumer(ROUTE).unwrap().read_to_end(LIMIT).unwrap().to_vec();
+    for record in &mut records {
+        record.headers.retain(|(name, _)| name != "walpost-replay");
+    }
     let mut seen = Vec::new();
     records.retain(|record| {
         let is_first = !seen.contains(&record.headers);

@@ -4,7 +4,7 @@ use indicatif::HumanBytes;
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::{Hint, role_argument};
+use walpost_core::problem::hint::Hint;
 use walpost_core::wal::recovery::Recovery;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::checks;
@@ -82,8 +82,7 @@ fn missing_table(role: &Role) -> Vec<Finding> {
     let mut findings = vec![Finding::error(codes::CHECKPOINT_TABLE_MISSING, "walpost.checkpoint", message, remedy)];
     if !role.may_create {
         let message = "the role cannot create walpost's tables";
-        let remedy = Hint::new("before you stop another relay, let the outbox's owner run the SQL from: ")
-            .walpost(format!("config sql --grant-to {}", role_argument(&role.name)));
+        let remedy = Hint::grant_to(&role.name).text(". If you are replacing another relay, do so before you stop it");
         findings.push(Finding::error(codes::ROLE_LACKS_CREATE, "source.url", message, remedy));
     }
     findings

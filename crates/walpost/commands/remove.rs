@@ -77,7 +77,10 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
             }
         }
         if !options.accept_loss {
-            let message = "[remove_refused] nothing was removed; publish those events first, or add --accept-loss";
+            let message = format!(
+                "[remove_refused] nothing was removed; add --accept-loss, or publish those events first with: {}",
+                crate::hint::command("run --drain")
+            );
             return Err(CommandError::with_message(Exit::SourceRefused, message));
         }
     }

@@ -130,7 +130,7 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
     }
     if !settings.source().may_create() && !RelayTable::Coverage.is_usable(sql).await? {
         let what = "the role cannot read and write walpost.coverage";
-        problems.push(Diagnostic::new(codes::PRUNE_UNPROVEN, what).hint(set_up_hint()));
+        problems.push(Diagnostic::new(codes::PRUNE_UNPROVEN, what).hint(set_up_hint(settings)));
     }
     Ok(problems.into_iter().map(|problem| Finding::of(Severity::Warning, "retention", problem)).collect())
 }

@@ -190,3 +190,19 @@ fn its_own_prune_is_never_a_loss_and_an_estimate_can_be_dismissed() {
     shop.rig.sql(&suggested_sql(&shop, "UPDATE walpost.publisher"));
     assert_quiet(&shop, LOSS);
 }
+
+#[test]
+#[ignore = "slow: runs many commands"]
+fn without_triggers_new_rows_with_the_same_ids_hide_no_loss_and_a_rewrite_is_none() {
+    let (shop, _receiver) = shop_and_receiver("poll");
+    shop.rig.sql(DROP_TRIGGERS);
+    let relay = start(&shop);
+    block_key(&shop, "42", 3);
+    stop(relay);
+    shop.rig.sql("VACUUM FULL outbox");
+    assert_quiet(&shop, LOSS);
+    shop.rig.sql("TRUNCATE outbox RESTART IDENTITY");
+    shop.write(3, "n");
+    let _relay = start(&shop);
+    shop.call("status").assert_said(10, &[&format!("{LOSS} … at least 3")]);
+}

@@ -11,6 +11,9 @@ use super::{Backlog, CatalogFacts, Change, Occasion, OutboxFacts, PlanNotice, Pu
 /// How many transactions may lie between the statements of a migration that does not run in one transaction.
 const MIGRATION_XIDS: i64 = 100;
 
+/// The same for a table with updates. Those may be the marks of an earlier relay, and they hide the age of its rows.
+const MIGRATION_XIDS_WITH_UPDATES: i64 = 8;
+
 /// How an outbox came to be. It is read only for one whose entries the relay has not stored.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Origin {
@@ -41,6 +44,8 @@ pub enum FirstRows {
     InSlot,
     /// Some were committed before it.
     BeforeSlot,
+    /// It has those that the table has now. The statistics count more deletes, which may have been rolled back.
+    MaybeDeleted,
     /// The role could not read the table, or a copy of the slot.
     #[default]
     Unknown,
@@ -83,12 +88,13 @@ impl Backlog {
     /// Returns the transaction that published an outbox, if the table is as old as that, and so has no older row.
     #[must_use]
     pub fn birth_of(&self, outbox: &OutboxFacts) -> Option<i64> {
-        let origin = outbox.origin.as_ref().filter(|origin| !origin.has_updates)?;
+        let origin = outbox.origin.as_ref()?;
+        let migration_xids = if origin.has_updates { MIGRATION_XIDS_WITH_UPDATES } else { MIGRATION_XIDS };
         for entry in outbox.entries.iter().filter(|entry| entry.restriction.is_none()) {
             let Some(joined_xid) = self.joined_xid(entry) else { continue };
             let is_as_old = match entry.has_own_options() {
-                true => joined_xid - origin.created_xid <= MIGRATION_XIDS,
-                false => joined_xid == origin.created_xid && !entry.members.is_empty(),
+                true => joined_xid - origin.created_xid <= migration_xids,
+                false => joined_xid == origin.created_xid && !entry.members.is_empty() && !origin.has_updates,
             };
             if is_as_old && origin.oldest_row_xid.is_none_or(|xid| xid >= joined_xid) {
                 return Some(joined_xid);
@@ -125,6 +131,7 @@ impl Planner<'_> {
         let change = match self.first_rows(outbox) {
             FirstRows::InSlot => return,
             FirstRows::BeforeSlot => Change::BeforeSlot,
+            FirstRows::MaybeDeleted => Change::DeletedBeforeSlot,
             FirstRows::Unknown => Change::MaybeBeforeSlot,
         };
         // The relay's first start judges the outbox before it streams, and stores the entries afterwards.

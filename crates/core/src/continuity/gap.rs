@@ -54,6 +54,8 @@ pub enum Change {
     BeforeSlot,
     /// The same may be true, and walpost could not read the slot or the table to find out.
     MaybeBeforeSlot,
+    /// The same may be true of rows that were deleted since.
+    DeletedBeforeSlot,
     /// The slot could not be read, and was replaced.
     SlotUnreadable,
     /// The relay's tables were dropped, with the dead letters in them.
@@ -75,6 +77,7 @@ impl Change {
             | Self::Rewritten
             | Self::Reattached
             | Self::MaybeBeforeSlot
+            | Self::DeletedBeforeSlot
             | Self::RecordsLost => Certainty::Possible,
             _ => Certainty::Probable,
         }

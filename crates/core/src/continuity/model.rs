@@ -292,7 +292,13 @@ impl World {
         for (index, row) in self.rows.iter_mut().enumerate() {
             row.is_sent |= !row.is_deleted && row.xid >= before.gap.details.from_xid && !proven.contains(&index);
         }
-        self.replay = Some(Reading { before, had_open_writer: false, remaining_rows: 0, shows_removal: false });
+        self.replay = Some(Reading {
+            before,
+            began_at: self.catalog().read_at.time,
+            had_open_writer: false,
+            remaining_rows: 0,
+            shows_removal: false,
+        });
     }
 
     pub(super) fn catalog(&self) -> CatalogFacts {

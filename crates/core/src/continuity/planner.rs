@@ -313,7 +313,11 @@ impl<'a> Planner<'a> {
             Occasion::Delivery { readings, .. } => {
                 for reading in readings {
                     if let Some(now) = self.describe(&reading.before.table) {
-                        self.close(&now.table, reading.obstacle(&now));
+                        let obstacle = reading.obstacle(&now);
+                        self.close(&now.table, obstacle);
+                        if obstacle.is_none() && reading.covers_older_rows() {
+                            self.prove_backfill(&now.table, reading.began_at);
+                        }
                     }
                 }
             }

@@ -209,8 +209,13 @@ fn a_file_with_another_publication_sees_no_gap() {
 #[test]
 fn an_incomplete_reading_names_its_obstacle() {
     let world = World::new().after(&[Membership, Membership, Relay]);
-    let whole =
-        Reading { before: world.gap().unwrap(), had_open_writer: false, remaining_rows: 0, shows_removal: false };
+    let whole = Reading {
+        before: world.gap().unwrap(),
+        began_at: world.catalog().read_at.time,
+        had_open_writer: false,
+        remaining_rows: 0,
+        shows_removal: false,
+    };
     let cases = [
         (Reading { remaining_rows: 2, ..whole.clone() }, PlanNotice::StillOpen(table(), Obstacle::RowsRemain(2))),
         (Reading { had_open_writer: true, ..whole.clone() }, PlanNotice::StillOpen(table(), Obstacle::OpenWriter)),
@@ -282,9 +287,10 @@ fn migrated_with_a_row() -> (Records, CatalogFacts) {
     let backlog = catalog.backlog.as_mut().unwrap();
     backlog.xid = 500;
     for xid in backlog.publications.values_mut().chain(backlog.members.values_mut()) {
-        *xid = 100;
+        *xid = 200;
     }
-    let origin = Origin { created_xid: 100, oldest_row_xid: Some(200), may_have_had_rows: true, ..Origin::default() };
+    catalog.outboxes[0].entries[0].settings = r#"{"pubviaroot": true}"#.to_owned();
+    let origin = Origin { created_xid: 200, oldest_row_xid: Some(300), may_have_had_rows: true, ..Origin::default() };
     catalog.outboxes[0].origin = Some(origin);
     (world.records, catalog)
 }
@@ -292,11 +298,21 @@ fn migrated_with_a_row() -> (Records, CatalogFacts) {
 #[test]
 fn first_rows_are_a_gap_unless_something_may_have_published_them() {
     type Variation = fn(&mut Origin);
-    let cases: [(&str, Variation, Option<Change>); 10] = [
+    let cases: [(&str, Variation, Option<Change>); 12] = [
         ("a row before the slot", |_| {}, Some(Change::BeforeSlot)),
         ("no row", |origin| origin.may_have_had_rows = false, None),
         ("an older table", |origin| origin.created_xid = 50, None),
-        ("marked rows", |origin| origin.has_updates = true, None),
+        (
+            "an older table with marks",
+            |origin| *origin = Origin { created_xid: 150, has_updates: true, ..*origin },
+            None,
+        ),
+        ("an updated row", |origin| origin.has_updates = true, Some(Change::BeforeSlot)),
+        (
+            "a slot that lacks deleted rows",
+            |origin| *origin = Origin { oldest_row_xid: None, first_rows: FirstRows::MaybeDeleted, ..*origin },
+            Some(Change::DeletedBeforeSlot),
+        ),
         ("an earlier relay", |origin| origin.has_had_relay = true, None),
         ("a backfill", |origin| origin.has_backfill = true, None),
         ("a handover", |origin| origin.is_own_slot_read = true, None),

@@ -206,14 +206,13 @@ fn dead_letter_table(inspection: &Inspection, subject: &Subject, found: &mut Vec
     }
     let Some(table) = &inspection.dead_letter_table else {
         let message = "the table does not exist, so rows cannot be dead-lettered";
-        let mut remedy =
-            Hint::run("init").text("; to stop at a bad row instead, set on_bad_row = \"stop\" under [dead_letter]");
-        if inspection.slot.is_some() {
-            remedy = remedy
-                .text(". If the table was dropped, its failed and deferred events went with it")
-                .text(". To send those again, run: ")
-                .walpost("replay --since TIME --include-unproven");
-        }
+        let remedy = match inspection.slot {
+            Some(_) => Hint::grant_to(&inspection.role.name)
+                .text(". If the table was dropped, that says how to send its failed and deferred events again"),
+            None => {
+                Hint::run("init").text("; to stop at a bad row instead, set on_bad_row = \"stop\" under [dead_letter]")
+            }
+        };
         found.push(Finding::error(codes::DLQ_TABLE_MISSING, NAME, message, remedy));
         return;
     };

@@ -135,7 +135,9 @@ pub fn plan_repair(wanted: &Wanted, facts: &Facts) -> Plan {
         is_own && step.execution == Execution::Shared && step.action != Action::Record
     });
     let lacks_create = !facts.schema.may_create && steps.iter().any(|step| step.action == Action::Create);
-    if lacks_create {
+    // The whole setup must see that the DLQ table is missing, because it reports the events that went with it.
+    let lacks_dlq = steps.iter().any(|step| step.object == Object::Table(RelayTable::DeadLetter));
+    if lacks_create || lacks_dlq {
         return Plan::default();
     }
     missing_privileges.retain(|finding| finding.code == codes::GRANT_NEEDS_OWNER);

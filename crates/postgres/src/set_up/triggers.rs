@@ -113,7 +113,7 @@ pub async fn omission(session: &Session, source: &PollSource) -> Result<Option<F
     let mut message = "the table has no triggers that record removed rows, so walpost estimates those".to_owned();
     let mut hint = Hint::default();
     match field::<Option<&str>>(&row, "other_role")? {
-        Some(role) => message += &format!(". With the triggers, the role {role} could run code as the table's owner"),
+        Some(role) => message += &format!(". They are omitted because the role {role} could run code through them"),
         None => hint = Hint::new("to add them, ").append(Hint::as_owner("init --with-outbox")),
     }
     Ok(Some(Finding::note(codes::POLL_TRIGGERS_OMITTED, subject_of(table), message, hint)))

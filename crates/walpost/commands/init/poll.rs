@@ -16,7 +16,7 @@ use crate::checks::{self, Context, Server, User};
 use crate::operations::checking::marker_indexes;
 use crate::operations::checking::trial::statuses;
 use crate::operations::error::SetupError;
-use crate::operations::reconfiguring::{destination, switch};
+use crate::operations::reconfiguring::{destination, removals, switch};
 use crate::operations::rows::origin;
 use crate::operations::setting_up::polled::{Inspected, Polled, refuse_errors, require_wal};
 use crate::operations::setting_up::setup::refuse_foreign_code;
@@ -71,6 +71,7 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
     // A replay may come before the first start.
     if let Some(table) = switch::polled_table(&sql, polled.settings, polled.outbox).await? {
         switch::inherit_drops(&sql, polled.settings, &table).await?;
+        removals::update_watched_rows(&sql, &table).await?;
     }
     report_remaining(polled, &sql, planned).await?;
     Ok(Progress::Complete)

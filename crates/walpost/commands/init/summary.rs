@@ -17,6 +17,9 @@ impl Summary {
                 (Action::Create, Object::Table(_)) => self.name_own_tables(),
                 (Action::Create, Object::Schema) | (Action::HandOver | Action::Grant | Action::Record, _) => {}
                 (Action::Create, _) => report!("Creating {}", step.description),
+                (Action::Drop, _) if let Some(object) = step.description.strip_prefix("drops ") => {
+                    report!("Dropping {object}");
+                }
                 (Action::Alter | Action::Drop | Action::Lock, _) => report!("This command {}", step.description),
             }
         }

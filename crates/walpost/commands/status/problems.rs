@@ -8,7 +8,8 @@ use crate::operations::monitoring::endpoint::{Readiness, Reported};
 use crate::telemetry::findings::List;
 
 /// This command looks for these itself, and they can end at any moment.
-const RECHECKED: [Code; 7] = [
+const RECHECKED: [Code; 8] = [
+    codes::POLL_INDEX_UNUSED,
     codes::WAITING_FOR_LOCK,
     codes::ROWS_DEFERRED,
     codes::POLL_ROWS_RETRYING,

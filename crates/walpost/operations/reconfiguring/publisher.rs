@@ -44,7 +44,10 @@ pub(super) fn readable_topic(settings: &Settings) -> Option<&str> {
     (!settings.is_polling() && dead_letter.store() != &DlqStoreKind::Postgres).then(|| dead_letter.topic())
 }
 
-pub(super) async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Publisher>, PostgresError> {
+pub(in crate::operations) async fn previous(
+    sql: &sql::Session,
+    settings: &Settings,
+) -> Result<Option<Publisher>, PostgresError> {
     let outboxes: Vec<String> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
     current(settings).previous(sql, &outboxes).await
 }

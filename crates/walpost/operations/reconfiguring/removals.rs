@@ -57,8 +57,7 @@ pub(crate) async fn missing_rows(
     if lost == 0 {
         return Ok(None);
     }
-    let message =
-        format!("failed or parked rows were removed before they were sent (at least {lost}), so their events are lost");
+    let message = format!("failed or parked rows were removed before the relay had sent them (at least {lost})");
     let hint = hint(settings, "let the application or the clean-up job delete only sent rows");
     Ok(Some(Finding::error(codes::POLL_ROWS_DELETED, format!("outbox {}", table.outbox().table), message, hint)))
 }
@@ -81,10 +80,10 @@ pub(crate) async fn excusing(
     if records_removals(sql, table).await? {
         return delete.await;
     }
-    Watched::new(sql, table).remove(ids).await?;
+    Watched::new(sql, table).excuse(ids).await?;
     let deleted = delete.await?;
     // A relay may have listed them again in between.
-    Watched::new(sql, table).remove(ids).await?;
+    Watched::new(sql, table).excuse(ids).await?;
     shift_limit(sql, table, deleted.cast_signed()).await?;
     Ok(deleted)
 }

@@ -5,7 +5,7 @@
 use walpost_core::codes;
 use walpost_core::continuity::{OutboxFacts, Records, Setup};
 use walpost_core::problem::Diagnostic;
-use walpost_core::problem::hint::Hint;
+use walpost_core::problem::hint::{Hint, role_argument};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -22,8 +22,9 @@ use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 
-pub(crate) fn set_up_hint() -> Hint {
-    Hint::run("init --with-prune").text(" (add --grant-to ROLE for another role), and restart the relay")
+pub(crate) fn set_up_hint(settings: &Settings) -> Hint {
+    let role = role_argument(settings.connection().user());
+    Hint::as_owner(format!("init --with-prune --grant-to {role}")).text(", and restart the relay")
 }
 
 /// The relay's periods and ranges, and the publications that they must match.
@@ -91,7 +92,8 @@ async fn followed(
         ),
         None => (
             "walpost.coverage has no record of the table, or the role cannot read and write it",
-            Hint::new("if an error or a repair has stopped the relay, start it. Otherwise, ").append(set_up_hint()),
+            Hint::new("if an error or a repair has stopped the relay, start it. Otherwise, ")
+                .append(set_up_hint(settings)),
         ),
         Some(_) if facts.entries.is_empty() => ("no publication has the table", Hint::run("check")),
         Some(period) if !facts.is_unchanged_in(period) => {

@@ -165,7 +165,7 @@ impl<'a> Polled<'a> {
         let needs_operator = findings.iter().any(|finding| finding.code == codes::POLL_STATE_LOST);
         if inspected.table.is_some() && needs_init && !needs_operator {
             let message = "columns, indexes or lease tables for poll mode are missing";
-            let remedy = Hint::run("init").text(" (with --dry-run, it prints the SQL)");
+            let remedy = Hint::grant_to(self.settings.connection().user()).text(" (with --dry-run, it prints the SQL)");
             findings.push(Finding::error(
                 codes::POLL_NOT_SET_UP,
                 format!("outbox {}", self.outbox.table),

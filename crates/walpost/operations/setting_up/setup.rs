@@ -200,7 +200,11 @@ impl Preparation {
             let plan = set_up::plan(&wanted, &facts);
             return Ok(Self { sql, store, wanted, facts, plan, is_topic_missing });
         }
-        if !wanted.requires(RelayTable::Checkpoint) || facts.has(RelayTable::Checkpoint) {
+        let has_checkpoint_table = wanted.requires(RelayTable::Checkpoint) && facts.has(RelayTable::Checkpoint);
+        if caller == Caller::Operator && has_checkpoint_table && !RelayTable::Checkpoint.is_usable(&sql).await? {
+            return Err(refusal([&denied_checkpoint(wanted.grant_to.as_ref(), &facts.role.name)]).into());
+        }
+        if has_checkpoint_table || !wanted.requires(RelayTable::Checkpoint) {
             (facts.checkpoint, is_topic_missing) = load_checkpoint(&mut store).await?;
         }
         let is_first = store.keeps_a_checkpoint() && !facts.checkpoint.as_ref().is_some_and(Checkpoint::has_begun);
@@ -562,6 +566,15 @@ async fn read_facts(sql: &sql::Session, settings: &Settings, wanted: &Wanted) ->
     let mut facts = Facts::read(sql, wanted).await?;
     facts.role = inspect::verified_role(sql, settings.connection()).await?;
     Ok(facts)
+}
+
+fn denied_checkpoint(grantee: Option<&String>, role: &str) -> Finding {
+    let message = format!("the role \"{role}\" cannot read and write the table");
+    let hint = match grantee {
+        Some(grantee) => Hint::grant_to(grantee),
+        None => Hint::new("use the relay's role. If this is that role, then ").append(Hint::grant_to(role)),
+    };
+    Finding::error(codes::CHECKPOINT_TABLE_DENIED, "walpost.checkpoint", message, hint)
 }
 
 fn refusal<'a>(problems: impl IntoIterator<Item = &'a Finding>) -> CommandError {

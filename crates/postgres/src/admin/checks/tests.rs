@@ -467,7 +467,7 @@ fn checks_checkpoint_privileges_only_if_table_is_used() {
         let found = findings(&inspection, &subject());
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!((found[0].severity, found[0].subject.as_str()), (Severity::Error, "walpost.checkpoint"));
-        assert!(found[0].remedy.contains("ON walpost.checkpoint TO \"relay\""), "{}", found[0]);
+        assert!(found[0].remedy.contains("init --grant-to relay"), "{}", found[0]);
         assert_eq!(findings(&inspection, &Subject { with_checkpoint_table: false, ..subject() }), []);
     }
 }
@@ -477,8 +477,8 @@ fn checks_dlq_table_only_if_it_is_used() {
     let table = |is_reachable, is_writable| Some(OwnTable { is_reachable, is_writable });
     for (dead_letter_table, remedy) in [
         (None, "walpost init"),
-        (table(false, true), "GRANT USAGE ON SCHEMA walpost TO \"relay\""),
-        (table(true, false), "ON walpost.dead_letter TO \"relay\""),
+        (table(false, true), "init --grant-to relay"),
+        (table(true, false), "init --grant-to relay"),
     ] {
         let inspection = Inspection { dead_letter_table, ..healthy() };
         let found = findings(&inspection, &subject());
@@ -542,11 +542,7 @@ fn references_need_a_published_key_and_select_privilege() {
             "[outbox_key_not_published]",
             "keep = \"row\"",
         ),
-        (
-            |inspection| table(inspection).is_readable = false,
-            "[outbox_select_denied]",
-            "GRANT SELECT ON \"public\".\"outbox\" TO \"relay\"",
-        ),
+        (|inspection| table(inspection).is_readable = false, "[outbox_select_denied]", "init --grant-to relay"),
     ];
     for (change, code, remedy) in cases {
         let mut inspection = healthy();

@@ -59,7 +59,9 @@ impl Planner<'_> {
     /// create.
     pub(super) fn removal_triggers(&mut self) {
         let Source::Poll(source) = &self.wanted.source else { return };
-        if !self.wanted.with_outbox || NewTable::of(source).is_err() {
+        // Their function outlives triggers that a migration tool has dropped.
+        let had_triggers = !self.facts.is_assumed && self.facts.has_functions(Functions::RemovedRows);
+        if !(self.wanted.with_outbox || had_triggers) || NewTable::of(source).is_err() {
             return;
         }
         let table = &source.outbox.table;

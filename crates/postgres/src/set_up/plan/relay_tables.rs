@@ -5,12 +5,14 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
-use super::Planner;
+use super::privileges::with_url_of;
+use super::{Planner, Runner};
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::objects::tables::{ADVANCE_SEQUENCE, POLLER_SETTINGS, READ_AND_WRITE, SETTLED_ROWS};
 use crate::objects::{Object, RelayTable};
+use crate::set_up::facts::privileges::Target;
 use crate::set_up::step::{Execution, Lock};
-use crate::set_up::{Action, Need, Step};
+use crate::set_up::{Action, Caller, Need, Step};
 
 impl Planner<'_> {
     /// Puts the schema before the steps that need it.
@@ -73,7 +75,25 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns the error for a table that lacks an index, which only its owner can create.
+    fn index_of_other_owner(&self, table: RelayTable) -> Option<Finding> {
+        let is_own_run = self.runner == Runner::Session && self.wanted.caller == Caller::Operator;
+        if !is_own_run || self.facts.is_assumed || !self.facts.has(table) || self.facts.schema.is_owned(table.name()) {
+            return None;
+        }
+        let name = TableName { schema: "walpost".to_owned(), table: table.name().to_owned() };
+        let privilege = self.facts.privileges.on(&Target::Table(name.clone()), "SELECT").pop();
+        let hint = Hint::new(with_url_of(privilege.map(|privilege| privilege.owner.as_str())))
+            .walpost("init")
+            .text(". With --dry-run, this command prints the SQL instead");
+        let message = "the table lacks an index, which only its owner can create";
+        Some(Finding::error(codes::ROLE_NOT_TABLE_OWNER, name.to_string(), message, hint))
+    }
+
     fn create_relay_table(&mut self, table: RelayTable, need: Need) {
+        if let Some(error) = self.index_of_other_owner(table) {
+            return self.plan.missing_privileges.push(error);
+        }
         let names = table.qualified_names();
         let mut sql = table.sql();
         if table.declaration().is_support {

@@ -64,14 +64,19 @@ impl TemporarySlot {
         );
         let counted = self.session.query_one_within(TIME_LIMIT, &count, &[]).await?;
         let snapshot: &str = field(&counted, "snapshot")?;
-        let written = field::<i64>(&counted, "rows")? + outbox.deletes;
+        let rows: i64 = field(&counted, "rows")?;
         self.session.query(AWAIT_FLUSH, &[]).await?;
         let oldest_row_xid = outbox.origin.and_then(|origin| origin.oldest_row_xid);
         let deadline = Instant::now() + TIME_LIMIT;
         while Instant::now() < deadline {
             let inserts = self.read_inserts(outbox, snapshot).await?;
             let has_earlier_rows = match inserts.oldest_xid {
-                _ if inserts.has_reached_end => written > inserts.visible,
+                _ if inserts.has_reached_end && rows > inserts.visible => true,
+                _ if inserts.has_reached_end && rows + outbox.deletes > inserts.visible => {
+                    let has_older_row = oldest_row_xid.zip(inserts.oldest_xid).is_some_and(|(row, first)| row < first);
+                    return Ok(if has_older_row { FirstRows::BeforeSlot } else { FirstRows::MaybeDeleted });
+                }
+                _ if inserts.has_reached_end => false,
                 Some(first_xid) => oldest_row_xid.is_some_and(|xid| xid < first_xid),
                 None => continue,
             };

@@ -42,6 +42,7 @@ pub(crate) struct Closing {
 #[derive(Debug)]
 struct GapInTables {
     open: OpenGap,
+    read_at: Timestamp,
     tables: Vec<TableWithGap>,
 }
 
@@ -78,7 +79,7 @@ impl Closing {
                 let rows = GapRows::new(readable.table.clone(), &open.gap, &proof);
                 found.push(TableWithGap { table: readable.table, id_path, rows });
             }
-            closing.gaps.push(GapInTables { open: open.clone(), tables: found });
+            closing.gaps.push(GapInTables { open: open.clone(), read_at: planned.catalog.read_at.time, tables: found });
         }
         Ok(closing)
     }
@@ -134,7 +135,8 @@ impl Closing {
 
     /// Says that the read began at this earlier time, when a gap that was noticed later may not have ended.
     pub(crate) fn began_at(&mut self, time: Timestamp) {
-        for GapInTables { open, .. } in &mut self.gaps {
+        for GapInTables { open, read_at, .. } in &mut self.gaps {
+            *read_at = time.min(*read_at);
             open.is_ongoing |= open.gap.details.noticed_at > time.postgres_micros();
         }
     }
@@ -147,7 +149,7 @@ impl Closing {
         remaining: &BTreeMap<TableName, u64>,
     ) -> Result<Vec<PlanNotice>, PostgresError> {
         let mut readings = Vec::new();
-        for GapInTables { open, tables } in self.gaps {
+        for GapInTables { open, read_at, tables } in self.gaps {
             let remaining_rows = tables.iter().filter_map(|found| remaining.get(&found.table.name)).sum();
             if let Some(statistics_at) = self.statistics_at.filter(|_| remaining_rows == 0) {
                 sleep_until(statistics_at).await;
@@ -159,6 +161,7 @@ impl Closing {
             }
             readings.push(Reading {
                 before: open,
+                began_at: read_at,
                 had_open_writer: self.had_open_writer,
                 remaining_rows,
                 shows_removal,

@@ -84,10 +84,14 @@ fn message(change: Change) -> &'static str {
             "events may have been written before the replication slot existed. walpost could not compare the table \
              with a copy of the slot, which needs SELECT and a free slot"
         }
+        Change::DeletedBeforeSlot => {
+            "the statistics count deleted rows that the slot lacks. Unless those deletes were rolled back, their events \
+             were written before the replication slot existed, and are lost"
+        }
         Change::SlotUnreadable => "the slot could not be read and was replaced, so the events in it are not published",
         Change::RecordsLost => {
-            "walpost's tables were dropped, and any failed or deferred events went with them. So did the lists of \
-             dropped and erased events, which walpost can now send again"
+            "the slot has been read, but walpost's records of that are missing. If its tables were dropped, any failed \
+             or deferred events went with them. So may have the lists of dropped and erased events"
         }
         Change::Unknown => {
             "rows may have missed the stream while the table was unpublished, bypassed or not in the relay's file"

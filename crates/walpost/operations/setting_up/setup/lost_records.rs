@@ -13,12 +13,13 @@ use walpost_postgres::objects::{Object, RelayTable};
 
 use super::Preparation;
 use crate::config::Settings;
+use crate::operations::reconfiguring::publisher;
 use crate::operations::recovering::continuity::{self, Continuity, report};
 
 /// Who has read a slot of which walpost has no record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LostRecords {
-    /// walpost has, to judge by the slot's name.
+    /// walpost has, to judge by its other records or by the slot's name.
     OfOwnSlot,
     /// It may have been a relay that walpost replaces.
     OfOtherSlot,
@@ -28,6 +29,16 @@ impl Preparation {
     /// Call it before the plan creates the tables.
     pub(super) async fn lost_records(&self, settings: &Settings) -> Result<Option<LostRecords>, PostgresError> {
         let creates = |table| self.plan.creates(&Object::Table(table));
+        // Setup creates the list of erasures together with the DLQ.
+        if creates(RelayTable::DeadLetter)
+            && !self.facts.has(RelayTable::DeadLetter)
+            && self.facts.has(RelayTable::Erased)
+        {
+            let previous = publisher::previous(&self.sql, settings).await?;
+            if previous.is_some_and(|previous| previous.slot().is_some() && previous.dlq_topic.is_none()) {
+                return Ok(Some(LostRecords::OfOwnSlot));
+            }
+        }
         let lacks_checkpoint = self.store.keeps_a_checkpoint() && !self.has_checkpoint();
         let lacks_records = lacks_checkpoint || (creates(RelayTable::Publisher) && creates(RelayTable::DeadLetter));
         if !lacks_records || self.plan.creates_slot() || !settings.dead_letter().is_used_table() {

@@ -297,7 +297,7 @@ fn reports_only_missing_privileges_that_the_plan_needs() {
     };
     let lacks = plan(&settings(), &unprivileged(only_outboxes()), None).lacks;
     let parts = [
-        "config sql --grant-to \"relay\"",
+        "config sql --grant-to relay",
         "does not own public.\"Order.Outbox\"",
         "does not own public.outbox",
         "REPLICATION",
@@ -316,7 +316,7 @@ fn hint_for_the_owner_creates_a_missing_outbox() {
     facts.tables[0].found = None;
     let lacks = plan_for_database(&settings(), &facts, None, "shop").lacks;
     let [message] = lacks.as_slice() else { panic!("{lacks:?}") };
-    assert!(message.contains("config sql --with-outbox --grant-to \"relay\""), "{message}");
+    assert!(message.contains("config sql --with-outbox --grant-to relay"), "{message}");
 }
 
 #[test]
