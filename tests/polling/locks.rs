@@ -80,7 +80,7 @@ fn partitions_are_indexed_concurrently_and_an_interrupted_init_resumes() {
         eventually("the server to abandon the build", || rig.value(builds) == "0");
     });
     assert_eq!(rig.value(INVALID_INDEXES), "1");
-    rig.call(&["init"]).assert_said(0, &["drops the unusable index", "from those of the partitions"]);
+    rig.call(&["init"]).assert_said(0, &["Dropping the unusable index", "from those of the partitions"]);
     assert_eq!(rig.value(INVALID_INDEXES), "0");
     let indexes = "SELECT count(*) FROM pg_indexes WHERE schemaname = 'public'";
     assert_eq!(rig.value(indexes), "16");

@@ -75,9 +75,9 @@ fn unlisted_statuses_fail_init_check_and_status() {
     rig.status_of(&relay, &[]).assert_said(10, &[finding]);
     relay.stop(LIMIT).unwrap().assert_success();
     rig.set("poll", "statuses", r#"{ pending = "PENDING", sent = "SENT" }"#);
-    rig.call(&["init"]).assert_said(0, &["[poll_index_unused]"]);
-    rig.sql("DROP INDEX outbox_walpost_ready, outbox_walpost_timed, outbox_walpost_blocking");
-    assert!(!rig.call(&["init"]).output.says("[poll_index_unused]"));
+    rig.call(&["check"]).assert_said(0, &["[poll_index_unused]"]);
+    rig.call(&["init"]).assert_said(0, &["Dropping the outdated index"]);
+    assert!(!rig.call(&["check"]).output.says("[poll_index_unused]"));
     rig.sql("INSERT INTO outbox (payload, status) VALUES (3, 'dead')");
     rig.call(&["check"]).assert_said(0, &["[poll_keys_blocked]"]);
 }

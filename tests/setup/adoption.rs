@@ -44,7 +44,7 @@ fn three_commands_publish_an_existing_table_as_a_plain_role() {
     rig.catch_up();
     rig.walpost.set_variable("WALPOST_RETENTION__OLDER_THAN", "7d");
     rig.call(&["check"]).assert_said(0, &["[outbox_delete_denied]"]);
-    rig.call(&["prune"]).assert_said(4, &["[outbox_delete_denied]", "GRANT DELETE"]);
+    rig.call(&["prune"]).assert_said(4, &["[outbox_delete_denied]", "init --with-prune --grant-to"]);
     rig.call(&["init", "--grant-to", &name]).assert_said(4, &["[grant_needs_owner]"]);
     rig.walpost.set_variable("WALPOST_SOURCE__URL", &rig.database.url());
     rig.call(&["init", "--grant-to", &name]).assert_success();

@@ -234,7 +234,7 @@ fn check_before_a_handover_finds_the_missing_privilege() {
         include_str!("../../migrations/0002_outbox.sql")
     ));
     hosted.rig.sql(&format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')"));
-    hosted.rig.call(&["check"]).assert_said(5, &["[role_lacks_create]", "config sql --grant-to relay"]);
+    hosted.rig.call(&["check"]).assert_said(5, &["[role_lacks_create]", "init --grant-to relay"]);
     assert_eq!(hosted.migrate(&ALL[1..]), "");
     hosted.assert_publishes();
 }

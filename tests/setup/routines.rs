@@ -299,3 +299,13 @@ fn enqueue_can_be_added_later_and_belongs_to_the_owner() {
         }
     });
 }
+
+#[test]
+#[ignore = "slow: starts a server"]
+fn a_new_owner_that_cannot_dump_the_relays_tables_gets_only_a_note() {
+    let shop = empty(Mode::Wal);
+    use_once(&shop, SetUp::Short);
+    shop.sql(Role::Administrator, "CREATE ROLE heir; ALTER DATABASE shop OWNER TO heir").unwrap();
+    shop.sql(Role::Administrator, "ALTER SCHEMA walpost OWNER TO heir").unwrap();
+    call(&shop, "check").assert_said(0, &["note: [backup_lacks_access] role heir"]);
+}

@@ -56,6 +56,8 @@ fn init_does_not_send_a_table_again_that_has_lost_its_status() {
         let relay = start(&shop);
         shop.write(5, "n");
         shop.call("wait").assert_success();
+        // The relay's first check reads the columns and the indexes in turn, and must not see half of the change.
+        shop.call("check").assert_success();
         shop.rig.sql(&format!("ALTER TABLE outbox DROP {columns}"));
         shop.rig.sql(
             "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', 1, 'E', '1')",
@@ -180,5 +182,9 @@ fn observations_of_version_1_apply() {
     let expected = ["[poll_rows_deleted] … (77)", "[redaction_stopped] … 400", "[topic_partitions_changed] … was 8"];
     shop.call("check").assert_said(0, &expected);
     shop.rig.sql("DELETE FROM walpost.history");
-    shop.call("check").assert_said(0, &["[poll_rows_deleted] … 33"]);
+    shop.call("check").assert_said(0, &["[poll_rows_deleted] … 12 more rows"]);
+    // The stored limit counts only as far as rows were really deleted.
+    shop.write(40, "n");
+    shop.rig.sql("UPDATE outbox SET status = 'sent'; DELETE FROM outbox");
+    eventually("the statistics", || shop.call("check").output.says("[poll_rows_deleted] … 33 more rows"));
 }

@@ -179,7 +179,7 @@ fn refuses_fill_if_role_cannot_see_all_rows() {
     let url = rig.database.endpoint().url_for("humble", None, rig.database.name());
     rig.configure(|config| config.set("source", "url", &toml_string(&url)));
     rig.call(&["repair", "--fill", "--yes"])
-        .assert_said(4, &["[outbox_select_denied] … public.outbox", "GRANT SELECT"]);
+        .assert_said(4, &["[outbox_select_denied] … public.outbox", "init --grant-to humble"]);
     rig.sql("GRANT SELECT ON outbox TO humble; ALTER TABLE outbox ENABLE ROW LEVEL SECURITY");
     rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["[fill_row_security]"]);
     rig.sql("ALTER TABLE outbox DISABLE ROW LEVEL SECURITY");

@@ -88,12 +88,12 @@ fn offers_fill_first_with_its_requirements_to_role_without_select() {
     ));
     let url = shared_postgres().url_for(&role, None, rig.database.name());
     rig.configure(|config| config.set("source", "url", &toml_string(&url)));
-    let grant = format!("GRANT SELECT ON \"public\".\"outbox\" TO \"{role}\"");
+    let grant = format!("init --grant-to {role}");
     let report = rig.call(&["repair"]);
     let expected = ["repair --fill", &grant, "--by COLUMN", "repair --recreate"];
     report.assert_said(21, &expected);
     assert!(expected.map(|text| report.output.find(text)).is_sorted(), "{}", report.output);
-    rig.sql(&grant);
+    rig.sql(&format!("GRANT SELECT ON outbox TO {role}"));
     insert_and_update(&rig, false);
     assert_eq!(filled(&rig, &["--by", "made"]), ["Created", "Cancelled"]);
 }

@@ -155,7 +155,8 @@ fn unsent_guard(wanted: &Wanted, outbox: &TableName) -> String {
         )
     };
     let message = format!(
-        "first publish the unsent events, including any failed ones, or discard them with `DELETE FROM {table}`. Their number is "
+        "first publish the unsent events, including any failed ones, or discard them with `DELETE FROM {table}`. \
+         Their number is "
     );
     sql + &format!(
         "SELECT CAST({} || count(*) AS integer)\nFROM {table} AS event WHERE {is_unsent} HAVING count(*) > 0;\n",

@@ -15,19 +15,20 @@ use crate::set_up::plan::subject_of;
 
 /// Default privileges apply only to the objects of one role, so those of the schema's owner miss the relay's tables. A
 /// role that they let use the schema, and only read, is taken for a backup role. An operator may hide the dead letters
-/// from any role on purpose.
+/// from any role on purpose. The database's owner often makes the backups too, but nothing shows whether it does.
 const FAILING_DUMPS: &str = "
 WITH schema AS (
     SELECT oid, nspowner FROM pg_namespace WHERE nspname = 'walpost'
-), readers (role) AS (
-    SELECT grantee FROM schema JOIN pg_default_acl ON defaclrole = nspowner AND defaclnamespace IN (0, schema.oid),
+), readers (role, only_reads) AS (
+    SELECT grantee, true
+    FROM schema JOIN pg_default_acl ON defaclrole = nspowner AND defaclnamespace IN (0, schema.oid),
         aclexplode(defaclacl)
     WHERE defaclobjtype = 'r' AND grantee NOT IN (0, nspowner) AND has_schema_privilege(grantee, schema.oid, 'USAGE')
     GROUP BY grantee HAVING bool_and(privilege_type = 'SELECT')
     UNION
-    SELECT nspowner FROM schema JOIN pg_database ON datname = current_database() AND datdba = nspowner
+    SELECT nspowner, false FROM schema JOIN pg_database ON datname = current_database() AND datdba = nspowner
 )
-SELECT role::regrole::text AS reader, min(relowner::regrole::text) AS owner
+SELECT role::regrole::text AS reader, min(relowner::regrole::text) AS owner, bool_or(only_reads) AS only_reads
 FROM readers, schema JOIN pg_class ON relnamespace = schema.oid AND relname = ANY ($1::text[]::name[])
 WHERE relowner <> nspowner AND NOT has_table_privilege(role, pg_class.oid, 'SELECT')
 GROUP BY role ORDER BY role LIMIT 5";
@@ -54,7 +55,8 @@ JOIN pg_namespace ON nspname = wanted.schema::name
 JOIN pg_class AS outbox ON relnamespace = pg_namespace.oid AND relname = wanted.name::name
 WHERE has_table_privilege(outbox.oid, 'SELECT') AND NOT has_schema_privilege(relnamespace, 'USAGE') LIMIT 1";
 
-/// Warns about each role that seems to make backups, and cannot read the relay's tables.
+/// Reports the roles that may make backups, and cannot read the relay's tables: a backup role with a warning, and the
+/// database's owner with a note.
 pub async fn failing_dumps(session: &Session) -> Result<Vec<Finding>, Error> {
     let mut names = RelayTable::all_names();
     names.retain(|name| *name != RelayTable::DeadLetter.name());
@@ -69,7 +71,8 @@ pub async fn failing_dumps(session: &Session) -> Result<Vec<Finding>, Error> {
             statements.push(format!("ALTER DEFAULT PRIVILEGES IN SCHEMA walpost GRANT SELECT ON {kind} TO {reader}"));
         }
         let hint = Hint::new(format!("as the role {owner}, run: ")).sql(statements.join("; "));
-        findings.push(Finding::warning(codes::BACKUP_LACKS_ACCESS, format!("role {reader}"), message, hint));
+        let report = if field(&row, "only_reads")? { Finding::warning } else { Finding::note };
+        findings.push(report(codes::BACKUP_LACKS_ACCESS, format!("role {reader}"), message, hint));
     }
     Ok(findings)
 }

@@ -85,8 +85,8 @@ fn message(change: Change) -> &'static str {
              with a copy of the slot, which needs SELECT and a free slot"
         }
         Change::DeletedBeforeSlot => {
-            "the statistics count deleted rows that the slot lacks. Unless those deletes were rolled back, their events \
-             were written before the replication slot existed, and are lost"
+            "the statistics count deleted rows that the slot lacks. Unless those deletes were rolled back, their \
+             events were written before the replication slot existed, and are lost"
         }
         Change::SlotUnreadable => "the slot could not be read and was replaced, so the events in it are not published",
         Change::RecordsLost => {
