@@ -1,4 +1,4 @@
-//! The one list of checks, which answers "is all well?" for every command and for the running relay.
+//! Answers "is all well?" for every command and for the running relay, from the one [list] of checks.
 //!
 //! A check reads what it needs from the [`Context`], and returns findings. It changes nothing, except that the
 //! relay stores the counts of its redaction rules.
@@ -8,6 +8,7 @@ mod delayed;
 pub(crate) mod dlq;
 pub(crate) mod failover;
 pub(crate) mod gaps;
+pub(crate) mod list;
 pub(crate) mod neighbours;
 pub(crate) mod observer;
 mod poll;
@@ -15,7 +16,7 @@ mod records;
 mod rows;
 mod servers;
 mod setup;
-mod slot;
+pub(crate) mod slot;
 mod wal;
 
 use std::pin::Pin;
@@ -23,18 +24,19 @@ use std::time::Duration;
 
 pub(crate) use context::{Context, Position};
 use futures_util::future::join_all;
-pub(crate) use rows::shared_ids;
-pub(crate) use setup::{exposed_dead_letters, exposed_outboxes, failing_dumps, functions_of_relay, marker_indexes};
-use walpost_core::codes;
+use list::{LIST, Milestone, Rule, Sign};
+use walpost_core::codes::{self, Code};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::client::sql::Session;
 
 use crate::config::Settings;
-use crate::operations::error::SetupError;
-use crate::operations::setting_up::polled::refuse_errors;
+use crate::operations::error::{SetupError, refuse_errors};
+use crate::operations::setting_up::polled::Inspected;
+use crate::operations::setting_up::setup::{Newness, Preparation};
 pub(crate) use crate::telemetry::takeover::Server;
 
 /// Who runs a check.
@@ -44,8 +46,10 @@ pub(crate) enum User {
     Check,
     /// `walpost status`, which never connects to the destination.
     Status,
-    /// `walpost init` in poll mode, after its setup.
-    Init,
+    /// `walpost init`, or a relay with `source.create`, before it changes anything. An error refuses the setup.
+    BeforeSetUp,
+    /// `walpost init`, after its setup.
+    AfterSetUp,
     /// `walpost wait`, which must not succeed while rows are skipped.
     Wait,
     /// `walpost run --drain` when it ends. It also runs the checks of `wait`.
@@ -56,6 +60,18 @@ pub(crate) enum User {
     Start,
     /// The relay when it starts to publish, and each minute.
     Relay,
+}
+
+impl User {
+    /// A starting relay also runs the checks of each minute, and a drain those of `wait`.
+    fn is_among(self, users: &[Self]) -> bool {
+        let implied = match self {
+            Self::Start => Self::Relay,
+            Self::Drain => Self::Wait,
+            user => user,
+        };
+        users.contains(&self) || users.contains(&implied)
+    }
 }
 
 /// What a check's findings mean.
@@ -106,99 +122,9 @@ pub(crate) struct Check {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
     pub(crate) users: &'static [User],
+    rules: &'static [Rule],
     scope: Scope,
     run: fn(&Context) -> Running<'_>,
-}
-
-macro_rules! list {
-    ($( $function:path: $scope:ident, $kind:ident, [$($user:ident),+]; )+) => {
-        /// All checks. A finding is dropped if an earlier check has reported its code for the same subject.
-        pub(crate) const LIST: &[Check] = &[$( Check {
-            name: stringify!($function),
-            kind: Kind::$kind,
-            users: &[$( User::$user ),+],
-            scope: Scope::$scope,
-            run: |context| Box::pin($function(context)),
-        } ),+];
-    };
-}
-
-list! {
-    servers::replication_login: Wal, Setup, [Takeover];
-    // A denied function can make any later check fail, which ends the report.
-    servers::functions: Database, Role, [Check, Status, Start];
-    servers::certificate: Database, Advice, [Check];
-    neighbours::connection_limit: Database, Role, [Check, Status, Start];
-    neighbours::locks: Database, Setup, [Check, Status];
-    slot::start: Wal, Setup, [Check, Status];
-    gaps::unreadable_slot: Wal, Setup, [Check, Status, Wait];
-    slot::health: Wal, Health, [Check, Status];
-    slot::two_phase: Wal, Setup, [Check, Status, Start];
-    // The stream watches these two itself, because they stop it.
-    wal::bypasses: Wal, Setup, [Check, Status, Wait];
-    wal::unpublished_outbox: Wal, Setup, [Status, Wait, Takeover];
-    wal::pattern_publication: Wal, Setup, [Check, Status, Wait, Takeover];
-    wal::pattern_tables: Wal, Setup, [Check, Status, Wait, Relay];
-    wal::preflight_errors: Wal, Setup, [Check, Status, Start];
-    wal::dead_letter_access: Wal, Setup, [Takeover];
-    wal::row_filters: Wal, Setup, [Status];
-    wal::preflight_advice: Wal, Advice, [Check, Start];
-    wal::schemas: Wal, Setup, [Check, Status, Takeover];
-    wal::standbys: Wal, Advice, [Check, Status, Start];
-    failover::automatic_fill: Wal, Role, [Check, Status, Relay];
-    failover::standby_slots: Wal, Health, [Check, Status, Relay];
-    failover::forecast: Wal, Advice, [Check];
-    wal::local_times: Wal, Setup, [Check, Status, Start];
-    wal::unfillable_tables: Wal, Setup, [Check, Status, Start];
-    wal::backfills: Wal, Role, [Check, Status, Takeover];
-    wal::backfill_suggestions: Wal, Advice, [Check];
-    wal::retention: Wal, Role, [Check, Status];
-    wal::partitions: Wal, Role, [Check, Status, Relay];
-    dlq::orphans: Wal, Setup, [Check, Status];
-    dlq::health: Wal, Health, [Check, Status];
-    delayed::deferred_rows: Wal, Health, [Check, Status, Relay];
-    gaps::skipped_rows: Wal, Health, [Check, Status, Wait, Relay];
-    delayed::retired_outboxes: Wal, Setup, [Check, Status, Start];
-    poll::setup: Poll, Setup, [Check, Status, Init, Relay];
-    poll::statuses: Poll, Setup, [Check, Status, Init, Wait, Relay];
-    poll::hazards: Poll, Setup, [Check, Status, Init, Relay];
-    poll::instances: Poll, Setup, [Check, Status, Init, Start];
-    poll::unused_slot: Poll, Setup, [Check, Status, Init, Start];
-    poll::deleted_rows: Poll, Health, [Check, Status, Wait, Relay];
-    poll::dead_rows: Poll, Health, [Check, Status, Init, Relay];
-    poll::retrying_rows: Poll, Health, [Check, Status, Relay];
-    poll::progress: Poll, Health, [Check, Status];
-    records::tables: Database, Role, [Check, Status, Relay];
-    setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start];
-    setup::exposed_outboxes: Database, Setup, [Check, Status, Start];
-    setup::foreign_code: Database, Role, [Check, Status, Start];
-    setup::functions_of_relay: Database, Advice, [Check, Start];
-    setup::failing_dumps: Database, Advice, [Check];
-    setup::closed_schema: Wal, Role, [Check, Status, Start];
-    setup::marker_indexes: Database, Setup, [Check, Status, Relay];
-    records::changes: Database, Setup, [Check, Status];
-    records::active_instance: Wal, Setup, [Check, Status, Wait];
-    neighbours::different_standbys: Wal, Setup, [Check, Status, Relay];
-    rows::trial: Database, Setup, [Check, Status];
-    rows::redactions: Database, Setup, [Check, Status, Drain, Relay];
-    rows::filters: Wal, Setup, [Check, Status, Drain, Relay];
-    rows::deletes: Wal, Advice, [Check];
-    rows::ids: Database, Setup, [Check, Status, Start];
-    rows::event_times: Database, Setup, [Check, Status, Start];
-    rows::shared_ids: Wal, Setup, [Check, Status, Start];
-    rows::deferral_order: Wal, Advice, [Check];
-    rows::updates: Wal, Setup, [Check, Status, Drain, Relay];
-    rows::asynchronous_writers: Database, Advice, [Check, Start];
-    rows::costs: Database, Advice, [Check];
-    rows::never_cleaned: Database, Advice, [Check];
-    servers::http_address: Host, Setup, [Check];
-    servers::constant_headers: Host, Setup, [Check];
-    servers::broker_login: Broker, Setup, [Takeover];
-    servers::destination: Broker, Advice, [Check, Start];
-    servers::transactions: Broker, Setup, [Check, Start];
-    servers::refused_events: Host, Advice, [Check];
-    servers::topic_partitions: Broker, Setup, [Check, Start];
-    servers::registries: Registry, Setup, [Check, Takeover];
 }
 
 /// The result of the checks of one server.
@@ -213,17 +139,54 @@ impl Check {
     /// Returns whether the context's user runs this check in the relay's mode.
     pub(crate) fn applies(&self, context: &Context) -> bool {
         let other_mode = if context.configured.is_polling() { Scope::Wal } else { Scope::Poll };
-        let implied = match context.user {
-            User::Start => User::Relay,
-            User::Drain => User::Wait,
-            user => user,
-        };
-        self.scope != other_mode && (self.users.contains(&context.user) || self.users.contains(&implied))
+        self.scope != other_mode && context.user.is_among(self.users) && !self.is_too_late(context)
     }
 
-    /// Returns whether it reports rows that go out by themselves. The relay notices when their number changes.
-    pub(crate) fn is_about_waiting_rows(&self) -> bool {
-        [stringify!(delayed::deferred_rows), stringify!(poll::retrying_rows)].contains(&self.name)
+    fn is_too_late(&self, context: &Context) -> bool {
+        let Some(newness) = &context.newness else { return false };
+        self.rules.iter().any(|rule| match rule {
+            Rule::OnlyBefore(Milestone::FirstEvent) => newness.has_published && newness.added_tables.is_empty(),
+            Rule::OnlyBefore(Milestone::FirstSetUp) => !newness.is_first_set_up,
+            _ => false,
+        })
+    }
+
+    pub(crate) fn repeats_on(&self, sign: Sign) -> bool {
+        self.rules.contains(&Rule::RepeatsOn(sign))
+    }
+
+    /// Returns how serious a finding with this code can be for a user.
+    fn highest_severity(&self, user: User, code: Code) -> Severity {
+        let judges_health = user.is_among(&[User::Status, User::Wait, User::Start]) && user != User::Drain;
+        let mut highest = if self.kind == Kind::Health && !judges_health { Severity::Warning } else { Severity::Error };
+        for rule in self.rules {
+            let limit = match *rule {
+                Rule::WarnsFor(users) if user.is_among(users) => Severity::Warning,
+                Rule::WarnsOf(of, users) if of == code && user.is_among(users) => Severity::Warning,
+                Rule::NotesOf(of, users) if of == code && user.is_among(users) => Severity::Note,
+                _ => continue,
+            };
+            highest = highest.min(limit);
+        }
+        highest
+    }
+
+    /// Returns a finding of the relay as its status page and its metrics show it, if they do.
+    pub(crate) fn shown(&self, finding: &Finding) -> Option<Finding> {
+        match finding.severity {
+            Severity::Note => None,
+            // The relay's readiness shows a failing broker or route, and clears as soon as that recovers.
+            Severity::Error if self.server() == Server::Broker && !finding.code.is_lasting() => None,
+            Severity::Warning if self.kind == Kind::Advice => {
+                Some(Finding { severity: Severity::Note, ..finding.clone() })
+            }
+            _ => Some(finding.clone()),
+        }
+    }
+
+    /// Returns the highest level at which the relay logs its findings.
+    pub(crate) fn log_level(&self) -> Severity {
+        if self.kind == Kind::Health { Severity::Warning } else { Severity::Error }
     }
 
     /// Returns whether `walpost status` runs this check too.
@@ -247,14 +210,11 @@ impl Check {
         if context.observer().is_some() {
             findings.retain(|finding| !observer::is_about_privileges(finding));
         }
-        match (self.kind, context.user) {
-            (Kind::Advice, User::Status) => findings.retain(is_error),
-            (Kind::Health, user) if !matches!(user, User::Status | User::Wait | User::Start) => {
-                for finding in &mut findings {
-                    finding.severity = finding.severity.min(Severity::Warning);
-                }
-            }
-            _ => {}
+        if self.kind == Kind::Advice && context.user == User::Status {
+            findings.retain(is_error);
+        }
+        for finding in &mut findings {
+            finding.severity = finding.severity.min(self.highest_severity(context.user, finding.code));
         }
         Ok(findings)
     }
@@ -279,6 +239,26 @@ pub(crate) async fn run(context: &Context, server: Server) -> Report {
         }
     }
     report
+}
+
+/// Runs the checks before a setup in its session, and returns that with the findings.
+pub(crate) async fn before_set_up(
+    settings: &Settings,
+    sql: Session,
+    newness: Newness,
+    inspected: Option<Inspected>,
+) -> Result<(Session, Vec<Finding>), PostgresError> {
+    let context = Context::before_set_up(settings, sql, newness, inspected);
+    let Report { findings, failure } = run(&context, Server::Postgres).await;
+    match failure {
+        Some(error) => Err(error),
+        None => Ok((context.into_session()?, findings)),
+    }
+}
+
+/// Adds the findings of the checks to the plan of WAL mode.
+pub(crate) async fn review(settings: &Settings, preparation: Preparation) -> Result<Preparation, SetupError> {
+    preparation.review(settings, async |sql, newness| before_set_up(settings, sql, newness, None).await).await
 }
 
 /// Runs a check, and once more if it has met a lock, because most locks are brief.
@@ -353,30 +333,4 @@ fn failure_finding(error: &PostgresError) -> Finding {
         error => error.remedy().unwrap_or("try again"),
     };
     Finding::parse(codes::POSTGRES_REFUSED, "source.url", &chain(error)).also(Hint::parse(remedy))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn status_runs_every_database_check_of_check_that_can_fail() {
-        let cannot_fail = [
-            "servers::certificate",
-            "wal::preflight_advice",
-            "wal::backfill_suggestions",
-            "failover::forecast",
-            "rows::deletes",
-            "rows::asynchronous_writers",
-            "rows::costs",
-            "rows::never_cleaned",
-            "setup::functions_of_relay",
-            "setup::failing_dumps",
-            "rows::deferral_order",
-        ];
-        for check in LIST.iter().filter(|check| check.users.contains(&User::Check)) {
-            let is_expected = check.server() == Server::Postgres && !cannot_fail.contains(&check.name);
-            assert_eq!(check.users.contains(&User::Status), is_expected, "{}", check.name);
-        }
-    }
 }

@@ -88,7 +88,7 @@ pub(crate) mod in_backends {
     #[deprecated(note = "only the walpost binary needs this")]
     pub mod setup {
         pub use crate::operations::error::SetupError;
-        pub use crate::operations::setting_up::setup::*;
+        pub use crate::runtime::create::create;
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) mod in_backends {
 pub(crate) mod in_commands {
     pub use crate::commands::{DlqFormat as LetterForm, RecoveryOption as Way, StatusFormat as Form};
     pub use crate::operations::error::SetupError as Hindrance;
-    pub use crate::operations::setting_up::setup::create;
+    pub use crate::runtime::create::create;
 }
 
 /// Re-exported by `config::settings`.

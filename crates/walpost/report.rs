@@ -11,6 +11,7 @@ pub(crate) use events::Events;
 use indicatif::HumanBytes;
 use problems::Detail;
 use walpost_core::codes;
+use walpost_core::delivery::throttle::RateLimit;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
@@ -32,6 +33,8 @@ pub(crate) struct Report {
     pub(crate) route: Option<Route>,
     /// What is known about delivery apart from the counts, such as the state that the database shows.
     pub(crate) flow: Option<Hint>,
+    /// Whether the database shows a backlog whose size is unknown.
+    pub(crate) has_backlog: bool,
     pub(crate) events: Events,
     pub(crate) wal: Option<Wal>,
 }
@@ -52,6 +55,7 @@ pub(crate) struct Relay {
 pub(crate) struct Route {
     pub(crate) outboxes: Vec<String>,
     pub(crate) destination: String,
+    pub(crate) limit: RateLimit,
 }
 
 /// The WAL that the slot retains.
@@ -151,7 +155,14 @@ impl Report {
         }
         text = text.text(counts);
         let has_only_closed_routes = self.errors().all(|error| error.code == codes::ROWS_DEFERRED);
-        if self.events.deferred > 0 && self.events.keeps_up() && has_only_closed_routes {
+        if let Some(route) = self.route.as_ref().filter(|_| self.has_backlog || self.events.have_backlog()) {
+            text = text.also(route.limit_text());
+        }
+        if self.events.dlq.deferred > 0
+            && self.events.dlq.parked == 0
+            && self.events.keeps_up()
+            && has_only_closed_routes
+        {
             text = text.also("all other events flow");
         }
         text
@@ -181,30 +192,28 @@ impl Relay {
 
 impl Route {
     pub(crate) fn of(settings: &Settings) -> Self {
-        Self { outboxes: settings.outbox_list(), destination: destination(&settings.sink_place()) }
+        Self {
+            outboxes: settings.outbox_list(),
+            destination: settings.sink_in_words(),
+            limit: settings.limits().rate(),
+        }
     }
 
     pub(crate) fn source(&self) -> String {
         repeats::first_few(&self.outboxes)
     }
-}
 
-/// Puts a sink's type and address, such as `kafka 127.0.0.1:9092`, into words.
-pub(crate) fn destination(place: &str) -> String {
-    let (kind, address) = place.split_once(' ').unwrap_or((place, ""));
-    let name = match kind {
-        "kafka" => "Kafka",
-        "nats" => "NATS",
-        "rabbitmq" => "RabbitMQ",
-        "redis" => "Redis",
-        "sns" => "SNS",
-        "sqs" => "SQS",
-        "webhook" => "the webhook",
-        "stdout" => "standard output",
-        "null" => "the null sink, which discards them",
-        other => other,
-    };
-    if address.is_empty() { name.to_owned() } else { format!("{name} at {address}") }
+    /// Names the setting that slows a backlog. It is empty without one.
+    fn limit_text(&self) -> String {
+        match (self.limit.events, self.limit.bytes) {
+            (Some(events), None) => format!("limits.events_per_second limits the rate to {events}"),
+            (None, Some(bytes)) => format!("[limits] limits the rate to {}/s", HumanBytes(bytes.get())),
+            (Some(events), Some(bytes)) => {
+                format!("[limits] limits the rate to {events} events/s and {}/s", HumanBytes(bytes.get()))
+            }
+            (None, None) => String::new(),
+        }
+    }
 }
 
 impl Wal {
@@ -226,6 +235,8 @@ impl Wal {
 mod tests {
     use std::time::Duration;
 
+    use walpost_core::dlq::counts::DlqCounts;
+
     use super::*;
     use crate::output::Problem;
 
@@ -237,8 +248,10 @@ mod tests {
             route: Some(Route {
                 outboxes: vec!["public.outbox".to_owned()],
                 destination: "Kafka at k:9092".to_owned(),
+                limit: RateLimit::default(),
             }),
             flow: None,
+            has_backlog: false,
             events: Events { per_second: Some(120.2), pending: Some(0), ..Events::default() },
             wal: Some(Wal { retained: 33 << 10, left: Some(50 << 30) }),
         }
@@ -272,7 +285,7 @@ mod tests {
     #[test]
     fn deferred_events_ask_for_no_decision() {
         let mut report = healthy();
-        report.events.deferred = 3;
+        report.events.dlq.deferred = 3;
         report.findings.push(Finding::error(codes::ROWS_DEFERRED, "", "they wait", ""));
         let shown = text(&report, Detail::Short);
         assert!(shown.contains("120 events/s, 3 events waiting (deferred); all other events flow"), "{shown}");
@@ -284,8 +297,10 @@ mod tests {
     #[test]
     fn verdict_never_says_only_healthy_while_something_is_amiss() {
         let verdict = |events: Events| Report { events, ..healthy() }.verdict();
-        assert_eq!(verdict(Events { failed: 1, ..Events::default() }), "healthy, but 1 event has failed");
-        assert_eq!(verdict(Events { parked: 2, ..Events::default() }), "healthy, but 2 events are parked");
+        let with =
+            |failed, parked| Events { dlq: DlqCounts { failed, parked, ..DlqCounts::default() }, ..Events::default() };
+        assert_eq!(verdict(with(1, 0)), "healthy, but 1 event has failed");
+        assert_eq!(verdict(with(0, 2)), "healthy, but 2 events are parked");
         assert_eq!(verdict(Events { is_paused: true, ..Events::default() }), "healthy, but the relay is retrying");
         let late = Events { pending: Some(5), oldest: Some(Duration::from_secs(61)), ..Events::default() };
         assert_eq!(verdict(late), "healthy, but events are late");

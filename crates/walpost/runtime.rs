@@ -22,6 +22,7 @@
 
 pub(crate) mod background;
 pub(crate) mod checker;
+pub(crate) mod create;
 pub(crate) mod dlq_age;
 pub(crate) mod drain;
 pub mod driver;
@@ -29,6 +30,7 @@ pub(crate) mod fill;
 pub(crate) mod guard;
 pub(crate) mod partitions;
 pub(crate) mod poll;
+pub(crate) mod problem_record;
 pub(crate) mod reconcile;
 pub(crate) mod retention;
 pub mod signals;

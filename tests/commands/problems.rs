@@ -1,5 +1,7 @@
 //! Stages the problems that users meet most, and keeps what walpost says about each.
 
+mod incidents;
+mod site;
 mod snapshot;
 mod views;
 
@@ -125,7 +127,7 @@ fn missing_topic_defers_its_events() {
     let mut rig = ready("deferred");
     rig.configure(|config| config.set("dead_letter", "on_closed_route", "'defer'"));
     insert(&rig, "refund", "'{}'");
-    let logged = ["record_refused", "row_dead_lettered"];
+    let logged = ["record_refused", "row_deferred"];
     assert_with_relay("missing_topic_defers_its_events", &rig, "[rows_deferred]", &logged);
 }
 
@@ -188,7 +190,7 @@ fn webhook_answers_404() {
     receiver.fail_keys(&[("1", Reply::Status(404))]);
     shop.set("dead_letter", "on_closed_route", "'defer'");
     shop.write(1, "1");
-    assert_with_relay("webhook_answers_404", &shop.rig, "[rows_deferred]", &["row_dead_lettered"]);
+    assert_with_relay("webhook_answers_404", &shop.rig, "[rows_deferred]", &["row_deferred"]);
 }
 
 #[test]

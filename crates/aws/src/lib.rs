@@ -12,6 +12,7 @@ use walpost_sink::{DebeziumSink, Key, Kind, PROXY_KEY, TIMEOUT_KEY, TLS_KEYS, Ta
 /// The destination `sqs`.
 pub const SQS: Kind = Kind {
     name: "sqs",
+    display_name: "SQS",
     header: "[sink.sqs]",
     doc: &["The queue of the `sqs` sink. See [Amazon SQS and SNS](aws.md)."],
     key_groups: &[SQS_KEYS, SHARED_KEYS, TLS_KEYS],
@@ -34,6 +35,7 @@ pub const SQS: Kind = Kind {
 /// The destination `sns`.
 pub const SNS: Kind = Kind {
     name: "sns",
+    display_name: "SNS",
     header: "[sink.sns]",
     doc: &["The topic of the `sns` sink. See [Amazon SQS and SNS](aws.md)."],
     key_groups: &[SNS_KEYS, SHARED_KEYS, TLS_KEYS],

@@ -13,6 +13,8 @@
 
 pub mod admin;
 #[doc(hidden)]
+pub mod counts;
+#[doc(hidden)]
 pub mod deferral;
 mod matching;
 #[doc(hidden)]

@@ -12,7 +12,7 @@
 //! A *session* is the state machine for one replication connection. A row is *settled* once the broker has acknowledged
 //! its record or the DLQ has stored it.
 //!
-//! No trait depends on a specific broker or client library. `docs/architecture.md` describes how to add a destination.
+//! No trait depends on a specific broker or client library. `CONTRIBUTING.md` describes how to add a destination.
 
 use std::future::Future;
 

@@ -23,7 +23,7 @@ use walpost_core::problem::finding::{Finding, TopicId};
 use walpost_core::problem::hint::Hint;
 use walpost_core::util::topic_name;
 
-use crate::client::context::Context;
+use crate::client::context::{Context, MISADVERTISED, NEVER_ANSWERED};
 use crate::client::topic_configs::{alter_command, subject_of, value_of};
 use crate::client::{Client, creation_error_message, release, topic_configs};
 use crate::producer::is_legal_topic;
@@ -143,8 +143,7 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
     };
     if let Some(cause) = unreachable_broker(&client, settings) {
         let message = format!("cannot connect to an address that the cluster advertises: {cause}");
-        let remedy = "correct the broker's advertised.listeners, or use a listener that this host can reach";
-        return (vec![Finding::error(codes::KAFKA_UNREACHABLE, "brokers", message, remedy)], Vec::new());
+        return (vec![Finding::error(codes::KAFKA_UNREACHABLE, "brokers", message, MISADVERTISED)], Vec::new());
     }
     let mut findings = vec![Finding::note(
         codes::KAFKA_REACHABLE,
@@ -216,8 +215,8 @@ fn unreachable(settings: &Settings, context: &Context) -> Finding {
         return Finding::parse(codes::KAFKA_LOGIN_FAILED, "brokers", &message);
     }
     let message = format!("cannot connect to Kafka at {servers}");
-    let remedy = "start Kafka, or correct bootstrap.servers and security.protocol";
-    Finding { cause: context.last_error(), ..Finding::error(codes::KAFKA_UNREACHABLE, "brokers", message, remedy) }
+    let finding = Finding::error(codes::KAFKA_UNREACHABLE, "brokers", message, NEVER_ANSWERED);
+    Finding { cause: context.last_error(), ..finding }
 }
 
 /// Returns the lowest number of replicas of a topic's partitions, or the reason why the topic is unusable.

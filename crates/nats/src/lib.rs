@@ -10,6 +10,7 @@ use walpost_sink::{DebeziumSink, Key, Kind, LOGIN_KEYS, PARTITIONS_KEY, TIMEOUT_
 /// The destination `nats`.
 pub const KIND: Kind = Kind {
     name: "nats",
+    display_name: "NATS",
     header: "[sink.nats]",
     doc: &["The servers of the `nats` sink. See [NATS JetStream](nats.md)."],
     key_groups: &[KEYS, LOGIN_KEYS, TLS_KEYS],

@@ -68,6 +68,8 @@ mod sweep;
 #[doc(hidden)]
 pub mod time;
 #[doc(hidden)]
+pub mod waiting;
+#[doc(hidden)]
 pub mod watched;
 #[doc(hidden)]
 pub mod write;

@@ -10,6 +10,7 @@ use walpost_sink::{DebeziumSink, Key, Kind, LOGIN_KEYS, PARTITIONS_KEY, TIMEOUT_
 /// The destination `rabbitmq`.
 pub const KIND: Kind = Kind {
     name: "rabbitmq",
+    display_name: "RabbitMQ",
     header: "[sink.rabbitmq]",
     doc: &["The broker of the `rabbitmq` sink. See [RabbitMQ](rabbitmq.md)."],
     key_groups: &[KEYS, LOGIN_KEYS, TLS_KEYS],

@@ -10,6 +10,7 @@ use walpost_sink::{DebeziumSink, Key, Kind, LOGIN_KEYS, PARTITIONS_KEY, TIMEOUT_
 /// The destination `redis`.
 pub const KIND: Kind = Kind {
     name: "redis",
+    display_name: "Redis",
     header: "[sink.redis]",
     doc: &["The server of the `redis` sink. See [Redis Streams](redis.md)."],
     key_groups: &[KEYS, LOGIN_KEYS, TLS_KEYS],

@@ -8,6 +8,7 @@ use walpost_core::codes;
 use walpost_core::problem::Diagnostic;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::text::without_separators;
 use walpost_core::util::quotable::is_quotable;
 
 use crate::{Message, Reader, Requests};
@@ -117,7 +118,7 @@ impl SendError {
             ErrorKind::Unreachable => codes::DESTINATION_UNREACHABLE,
             ErrorKind::Denied => codes::DESTINATION_DENIED,
         };
-        Self { kind, message: Diagnostic::new(code, what) }
+        Self { kind, message: Diagnostic::new(code, without_separators(&what.into())) }
     }
 
     /// Creates the error for a record that the protocol cannot carry.

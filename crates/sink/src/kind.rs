@@ -18,6 +18,8 @@ pub type Build = fn(&Values) -> Result<Arc<dyn Destination>, OptionError>;
 pub struct Kind {
     /// Its name, which is also that of its cargo feature.
     pub name: &'static str,
+    /// Its name in a sentence, such as "Redis" or "the webhook".
+    pub display_name: &'static str,
     /// The header of its section, which is `[sink.NAME]`.
     pub header: &'static str,
     /// The lines that describe the section.

@@ -17,7 +17,7 @@ use walpost_postgres::admin::inspect::{self, Inspection, Publication};
 use walpost_postgres::admin::sessions::{self, Observer};
 use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::client::sql;
-use walpost_postgres::dlq::deferred::{WaitingRows, waiting_rows};
+use walpost_postgres::dlq::deferred::WaitingRows;
 use walpost_postgres::poll::{PolledTable, Summary};
 use walpost_postgres::set_up::Caller;
 
@@ -32,6 +32,7 @@ use crate::operations::rows::coverage;
 use crate::operations::rows::lineage::Lineage;
 use crate::operations::setting_up::patterns;
 use crate::operations::setting_up::polled::{Inspected, Polled};
+use crate::operations::setting_up::setup::Newness;
 use crate::operations::setting_up::wanted::Extras;
 
 /// How long a statement of `status`, `check` or the running relay waits for a lock. The statements behind it wait too.
@@ -53,6 +54,8 @@ pub(crate) struct Context {
     pub(crate) is_verbose: bool,
     /// The findings of an earlier run. If it is set, a pattern stands only for the tables that they name.
     pub(crate) rechecked: Option<Vec<Finding>>,
+    /// How far the relay has got, for the checks before a setup.
+    pub(super) newness: Option<Newness>,
     /// The redaction rules of each outbox, which `configured` lacks for some users.
     pub(super) redactions: Vec<(String, Matches)>,
     sql: OnceCell<sql::Session>,
@@ -63,7 +66,6 @@ pub(crate) struct Context {
     position: OnceCell<Position>,
     failover: OnceCell<Failover>,
     dlq: OnceCell<DlqStatus>,
-    waiting_rows: OnceCell<Vec<WaitingRows>>,
     inspected: OnceCell<Inspected>,
     summary: OnceCell<Summary>,
     pub(super) trial: OnceCell<Trial>,
@@ -91,6 +93,7 @@ impl Context {
             user,
             is_verbose: false,
             rechecked: None,
+            newness: None,
             redactions: settings.redaction_matches(),
             sql: OnceCell::new(),
             observer: OnceCell::new(),
@@ -100,12 +103,30 @@ impl Context {
             position: OnceCell::new(),
             failover: OnceCell::new(),
             dlq: OnceCell::new(),
-            waiting_rows: OnceCell::new(),
             inspected: OnceCell::new(),
             summary: OnceCell::new(),
             trial: OnceCell::new(),
             is_slot_unreadable: OnceCell::new(),
         }
+    }
+
+    /// Creates the context for the checks before a setup, which lends its session and what it has read.
+    pub(super) fn before_set_up(
+        settings: &Settings,
+        sql: sql::Session,
+        newness: Newness,
+        inspected: Option<Inspected>,
+    ) -> Self {
+        Self {
+            newness: Some(newness),
+            sql: OnceCell::new_with(Some(sql)),
+            inspected: OnceCell::new_with(inspected),
+            ..Self::new(settings, User::BeforeSetUp)
+        }
+    }
+
+    pub(super) fn into_session(self) -> Result<sql::Session, PostgresError> {
+        self.sql.into_inner().ok_or(PostgresError::Ended)
     }
 
     pub(crate) async fn sql(&self) -> Result<&sql::Session, PostgresError> {
@@ -136,14 +157,24 @@ impl Context {
 
     /// Returns the rows that leave the DLQ without an operator, by route.
     pub(crate) async fn waiting_rows(&self) -> Result<&[WaitingRows], PostgresError> {
-        let read = async || {
-            // Another check reports a DLQ that cannot be read.
-            if !self.configured.dead_letter().is_used_table() || self.dlq().await?.open() == 0 {
-                return Ok(Vec::new());
-            }
-            waiting_rows(self.sql().await?, self.configured.name()).await
-        };
-        self.waiting_rows.get_or_try_init(read).await.map(Vec::as_slice)
+        if !self.configured.dead_letter().is_used_table() {
+            return Ok(&[]);
+        }
+        // Another check reports a DLQ that cannot be read.
+        Ok(if let DlqStatus::Open(tally) = self.dlq().await? { &tally.routes } else { &[] })
+    }
+
+    /// Returns the slot's retained WAL. A command needs the whole position anyway.
+    pub(super) async fn usage(&self) -> Result<Usage, PostgresError> {
+        match self.user {
+            User::Start | User::Relay => usage(self.sql().await?, self.configured.slot()).await,
+            _ => Ok(self.position().await?.usage.clone()),
+        }
+    }
+
+    /// Returns whether the checks before a setup concern this outbox. Those of any other user concern all.
+    pub(super) fn concerns(&self, outbox: &TableName) -> bool {
+        self.newness.as_ref().is_none_or(|newness| newness.is_before_first_event(outbox))
     }
 
     /// Returns the session, if an earlier check has connected.
@@ -203,7 +234,7 @@ impl Context {
 
     pub(super) async fn inspected(&self) -> Result<&Inspected, PostgresError> {
         // An administrator's `init` must not run the table's constraints, as a relay would.
-        let caller = if self.user == User::Init { Caller::Operator } else { Caller::Check };
+        let caller = if self.user == User::AfterSetUp { Caller::Operator } else { Caller::Check };
         let read = async { self.polled()?.inspect(self.sql().await?, caller, &Extras::default()).await };
         self.inspected.get_or_try_init(|| read).await
     }

@@ -6,21 +6,24 @@ use tokio::time::timeout;
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::dlq::Inventory;
-use walpost_core::dlq::admin::{Filter, State};
+use walpost_core::dlq::admin::{Filter, Listed, State};
+use walpost_core::dlq::counts::DlqCounts;
 use walpost_core::port::DeadLetters as _;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::rows::Reason;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::Error;
-use walpost_postgres::dlq::admin::{Summary, summary};
+use walpost_postgres::dlq::admin::{Summary, Tally, tally};
 
-use super::{Checked, Context};
+use super::{Checked, Context, User};
 use crate::backends::dlq::{self, AnyDlq};
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::operations::reconfiguring::orphaned_dlq;
+use crate::operations::rows::dead_letters::{Heads, name_of, reason_of};
 use crate::output::counted;
 
 /// How long to wait for the brokers.
@@ -32,7 +35,7 @@ pub(crate) enum DlqStatus {
     /// The DLQ table does not exist. A relay that needs the table reports that itself.
     NoTable,
     /// The counts of open dead letters.
-    Open(Summary),
+    Open(Tally),
     /// The DLQ cannot be read, for this reason.
     Unreadable(String),
 }
@@ -40,13 +43,13 @@ pub(crate) enum DlqStatus {
 impl DlqStatus {
     pub(super) async fn read(sql: &sql::Session, settings: &Settings) -> Self {
         match settings.dead_letter().store() {
-            DlqStoreKind::Postgres => match summary(sql, settings.name()).await {
-                Ok(summary) => Self::Open(summary),
+            DlqStoreKind::Postgres => match tally(sql, settings.name()).await {
+                Ok(tally) => Self::Open(tally),
                 Err(Error::NoTable) => Self::NoTable,
                 Err(error) => Self::Unreadable(chain(&error)),
             },
             DlqStoreKind::Kafka(_) => match timeout(BROKER_TIMEOUT, query_topic(settings)).await {
-                Ok(Ok(summary)) => Self::Open(summary),
+                Ok(Ok(tally)) => Self::Open(tally),
                 Ok(Err(error)) => Self::Unreadable(error.with_remedy()),
                 Err(_) => {
                     Self::Unreadable(format!("the brokers did not respond within {} s", BROKER_TIMEOUT.as_secs()))
@@ -58,26 +61,33 @@ impl DlqStatus {
     /// Returns the number of dead letters that are known to be open.
     pub(crate) fn open(&self) -> i64 {
         match self {
-            Self::Open(summary) => summary.letters,
+            Self::Open(tally) => tally.summary.letters,
             Self::NoTable | Self::Unreadable(_) => 0,
         }
     }
 }
 
-/// Combines the relay's own inventory of the topic with the counts that only `status` shows.
-async fn query_topic(settings: &Settings) -> Result<Summary, dlq::Error> {
-    let Inventory { letters, parked, roots, parked_bytes } = AnyDlq::with_short_timeout(settings).inventory().await?;
-    let states = State::OPEN.to_vec();
-    let open = AnyDlqAdmin::open(settings).await?.list(&Filter { states, ..Filter::default() }, -1).await?;
+/// Counts the entries in one pass over the topic's index. Only the relay's own inventory knows the parked keys.
+async fn query_topic(settings: &Settings) -> Result<Tally, dlq::Error> {
+    let Inventory { parked, parked_bytes, .. } = AnyDlq::with_short_timeout(settings).inventory().await?;
     let count = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
-    Ok(Summary {
-        letters: count(letters),
-        roots: count(roots),
-        keys: count(parked.len() as u64),
-        parked_bytes: count(parked_bytes),
-        marked: count(open.iter().filter(|entry| entry.state != "waiting").count() as u64),
-        oldest: open.iter().map(|entry| entry.age).max(),
-    })
+    let mut summary =
+        Summary { keys: count(parked.len() as u64), parked_bytes: count(parked_bytes), ..Summary::default() };
+    let mut counts = DlqCounts::default();
+    let mut heads = Heads::default();
+    let add = |mut entry: Listed| {
+        summary.letters += 1;
+        summary.roots += i64::from(reason_of(&entry) == Reason::Failed);
+        summary.marked += i64::from(entry.state != State::Waiting.word());
+        summary.oldest = summary.oldest.max(Some(entry.age));
+        heads.pass_on_reason(&mut entry);
+        counts.add(name_of(&entry), 1);
+    };
+    AnyDlqAdmin::open(settings)
+        .await?
+        .visit(&Filter { states: State::OPEN.to_vec(), ..Filter::default() }, add)
+        .await?;
+    Ok(Tally { summary, counts, routes: Vec::new() })
 }
 
 /// Looks for dead letters under an earlier name of the relay or of a table, or in an earlier store.
@@ -95,12 +105,13 @@ pub(super) async fn orphans(context: &Context) -> Checked {
 /// Reports a DLQ that is full or cannot be read.
 pub(super) async fn health(context: &Context) -> Checked {
     let dead_letter = context.configured.dead_letter();
-    if !dead_letter.is_used() {
+    // The relay does not read a whole topic each minute. It reports a full DLQ when the next event fails.
+    if !dead_letter.is_used() || (context.user == User::Start && !dead_letter.is_used_table()) {
         return Ok(Vec::new());
     }
     Ok(Vec::from_iter(match context.dlq().await? {
         DlqStatus::NoTable => None,
-        DlqStatus::Open(summary) => flood_finding(summary, dead_letter.policy().flood_limit),
+        DlqStatus::Open(tally) => flood_finding(&tally.summary, dead_letter.policy().flood_limit),
         DlqStatus::Unreadable(reason) => {
             Some(Finding::error(codes::DLQ_UNREADABLE, "dead_letter", "cannot read the DLQ", "").because(reason))
         }

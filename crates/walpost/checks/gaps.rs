@@ -39,8 +39,7 @@ pub(crate) async fn skipped_rows(context: &Context) -> Checked {
             planned.catalog.outboxes.iter().any(|outbox| outbox.table == open.table && outbox.deletes > 0);
         let circumstances = Circumstances {
             slot: if is_watched { SlotCondition::Streaming } else { idle_slot(context).await? },
-            can_compare: settings.kafka().is_some()
-                || settings.destination().is_some_and(|other| other.kind.has_reader),
+            can_compare: settings.can_read_back(),
             has_new_deletes: has_deletes && closing::has_new_deletes(sql, settings, &open.table, &open.gap).await?,
         };
         findings.push(report::finding(open, &circumstances));
@@ -60,7 +59,7 @@ pub(crate) async fn skipped_rows(context: &Context) -> Checked {
 /// rows that are older than their publication, but fails at them.
 pub(crate) async fn with_unreadable_slot(settings: &Settings, mut warnings: Vec<Finding>) -> Checked {
     if !warnings.is_empty() {
-        warnings.extend(unreadable_slot(&Context::new(settings, User::Init)).await?);
+        warnings.extend(unreadable_slot(&Context::new(settings, User::BeforeSetUp)).await?);
     }
     Ok(warnings)
 }

@@ -12,8 +12,9 @@ use walpost_postgres::admin::blockers::{self, Blocked, Blocker};
 use walpost_postgres::admin::inspect::describe_processes;
 use walpost_postgres::admin::sessions;
 
-use super::{Checked, Context, User};
+use super::{Checked, Context};
 use crate::config::settings::Store;
+use crate::telemetry::lock_wait;
 
 /// A lock that ends sooner is an ordinary part of a deployment, or of a vacuum.
 const BRIEF_LOCK: Duration = Duration::from_secs(1);
@@ -39,8 +40,7 @@ pub(super) async fn locks(context: &Context) -> Checked {
         return Ok(Vec::new());
     }
     sleep(BRIEF_LOCK).await;
-    let stops_delivery = context.configured.is_polling() && context.user == User::Status;
-    let severity = if stops_delivery { Severity::Error } else { Severity::Warning };
+    let severity = if context.configured.is_polling() { Severity::Error } else { Severity::Warning };
     let lasting = blockers(context).await?.into_iter().find(|blocker| first.contains(blocker));
     Ok(Vec::from_iter(lasting.map(|blocker| lock_finding(severity, &blocker, "no event can be written there"))))
 }
@@ -69,11 +69,7 @@ fn lock_finding(severity: Severity, blocker: &Blocker, effect: &str) -> Finding 
             format!("{process} is waiting to lock the table behind {}, so {effect}", describe_processes(holders))
         }
     };
-    let hint = match blocker.pid {
-        0 => Hint::new("commit that transaction, or roll it back"),
-        pid => Hint::new("wait for that transaction, or to abort it, run: ")
-            .sql(format!("SELECT pg_terminate_backend({pid})")),
-    };
+    let hint = lock_wait::hint(blocker.pid);
     Finding::new(severity, codes::WAITING_FOR_LOCK, &blocker.table, message, hint)
 }
 
@@ -90,7 +86,7 @@ pub(super) async fn connection_limit(context: &Context) -> Checked {
         + i32::from(settings.dead_letter().is_used_table());
     // A pooler can serve a poller with fewer connections.
     let cannot_publish = !settings.is_polling() && limit.connections < STREAM_CONNECTIONS + stores;
-    let severity = if cannot_publish && context.user == User::Check { Severity::Error } else { Severity::Warning };
+    let severity = if cannot_publish { Severity::Error } else { Severity::Warning };
     let message = format!(
         "the connection limit is {}, but an instance holds {held} connections, and needs up to {needed} with its \
          periodic work and a command",

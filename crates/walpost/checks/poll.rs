@@ -17,6 +17,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::poll::join::records_settings;
 use walpost_postgres::poll::progress::{StuckRow, stuck_row};
 use walpost_postgres::poll::removals::{recorded_removals, records_removals};
+use walpost_postgres::poll::waiting::RetryReason;
 use walpost_postgres::poll::{PolledTable, hazards};
 
 use super::{Checked, Context, User};
@@ -51,6 +52,12 @@ pub(super) async fn setup(context: &Context) -> Checked {
 pub(super) async fn statuses(context: &Context) -> Checked {
     let Some(shape) = &context.inspected().await?.table else { return Ok(Vec::new()) };
     statuses::findings(context.sql().await?, context.polled()?, shape, context.page_limit()).await
+}
+
+/// Reports statuses for which a setup would build the wrong indexes.
+pub(super) async fn misconfigured_statuses(context: &Context) -> Checked {
+    let Some(shape) = &context.inspected().await?.table else { return Ok(Vec::new()) };
+    Ok(Vec::from_iter(statuses::refusal(context.sql().await?, context.polled()?, shape).await?))
 }
 
 pub(super) async fn dead_rows(context: &Context) -> Checked {
@@ -117,8 +124,7 @@ pub(super) async fn deleted_rows(context: &Context) -> Checked {
     )?;
     let recorded = recorded.or(missing.filter(|_| !has_triggers));
     if context.user == User::Wait {
-        // A test suite that empties the table between its cases must keep passing.
-        return Ok(Vec::from_iter(recorded.map(|finding| Finding { severity: Severity::Warning, ..finding })));
+        return Ok(Vec::from_iter(recorded));
     }
     if recorded.is_some() || polled.options.deletes || has_triggers {
         return Ok(Vec::from_iter(recorded));
@@ -131,7 +137,8 @@ pub(super) async fn deleted_rows(context: &Context) -> Checked {
             finding => finding,
         };
         // The relay's own marks may not be in the statistics yet.
-        if finding.is_none() || !counters.is_since_first_poll || Instant::now() >= deadline {
+        let is_loss = finding.as_ref().is_some_and(|finding| finding.severity != Severity::Note);
+        if !is_loss || !counters.is_since_first_poll || Instant::now() >= deadline {
             return Ok(Vec::from_iter(finding));
         }
         sleep(STATISTICS_INTERVAL).await;
@@ -168,21 +175,32 @@ async fn unmarked_deletes(
     Ok(Some(Finding::warning(codes::POLL_ROWS_DELETED, subject(polled), message, hint)))
 }
 
-/// Reports rows that wait for a retry. The relay does not count them, because a backlog makes that slow.
+/// Reports rows that wait for a retry, once for each route and cause. The relay does not count them, because a backlog
+/// makes that slow.
 pub(super) async fn retrying_rows(context: &Context) -> Checked {
     let Some(table) = context.table().await? else { return Ok(Vec::new()) };
-    let reason = table.retry_reason(context.sql().await?).await?;
+    let reasons = table.retry_reasons(context.sql().await?).await?;
     let summary = if context.user == User::Start { None } else { context.summary().await? };
-    if !summary.map_or(reason.is_some(), |summary| summary.retrying > 0) {
+    if !summary.map_or(!reasons.is_empty(), |summary| summary.retrying > 0) {
         return Ok(Vec::new());
     }
-    let message = "the relay is retrying events that it cannot publish yet";
-    let hint = Hint::new("once the cause is fixed, they go out by themselves").also(list_hint());
-    let finding = Finding::error(codes::POLL_ROWS_RETRYING, subject(context.polled()?), message, hint);
-    Ok(vec![match reason {
-        Some(reason) => closed_route::explain(finding, &reason),
-        None => finding,
-    }])
+    let outbox = subject(context.polled()?);
+    let retrying = |subject: String| {
+        let message = "the relay is retrying events that it cannot publish yet";
+        Finding::error(codes::POLL_ROWS_RETRYING, subject, message, list_hint())
+    };
+    if reasons.is_empty() {
+        return Ok(vec![retrying(outbox)]);
+    }
+    let mut findings: Vec<Finding> = Vec::new();
+    for RetryReason { route, reason } in reasons {
+        let mut subject = route.map_or_else(|| outbox.clone(), |route| format!("{outbox}, route {route:?}"));
+        while findings.iter().any(|finding| finding.subject == subject) {
+            subject += " (also)";
+        }
+        findings.push(closed_route::explain(retrying(subject), &reason, "the events then go out by themselves"));
+    }
+    Ok(findings)
 }
 
 /// Reports blocked keys, a backlog beyond the guard's level, and due rows that are not moving.
@@ -195,8 +213,7 @@ pub(super) async fn progress(context: &Context) -> Checked {
     let mut findings = Vec::new();
     let failed = summary.dead + summary.retrying;
     if summary.parked > 0 || (failed > 0 && polled::keeps_order(polled.options)) {
-        let events =
-            Events { failed: summary.dead, retrying: summary.retrying, parked: summary.parked, ..Events::default() };
+        let events = Events::of_table(summary.dead, summary.retrying, summary.parked_rows);
         findings.push(events.blocked_keys(subject(polled)));
     }
     let guard = Assessment::of_rows(polled.settings.guard(), summary.pending + summary.parked + failed);

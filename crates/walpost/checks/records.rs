@@ -23,6 +23,11 @@ pub(super) async fn tables(context: &Context) -> Checked {
     Ok(findings)
 }
 
+/// Warns about the tables that the role of a setup could neither create nor use.
+pub(super) async fn support_tables(context: &Context) -> Checked {
+    support::findings(context.sql().await?, &context.configured).await
+}
+
 /// Reports a changed sink or mode. A starting relay does that before it publishes.
 pub(super) async fn changes(context: &Context) -> Checked {
     if !is_set_up(context).await? {

@@ -47,6 +47,13 @@ pub(super) async fn trial(context: &Context) -> Checked {
     Ok(findings)
 }
 
+/// Routes the rows that the table already has at the end of a setup.
+pub(super) async fn existing_rows(context: &Context) -> Checked {
+    let mut findings = context.trial().await.findings.clone();
+    findings.retain(|finding| finding.severity != Severity::Note || finding.code != codes::ROWS_NOT_TRIED);
+    Ok(findings)
+}
+
 /// Returns whether the relay exits at a bad row, has published before, and is not running.
 async fn may_have_stopped_at_a_row(context: &Context) -> Result<bool, PostgresError> {
     let settings = &context.configured;
@@ -189,7 +196,7 @@ pub(super) async fn ids(context: &Context) -> Checked {
 }
 
 /// Warns about outboxes that give the same IDs to events of one topic.
-pub(crate) async fn shared_ids(context: &Context) -> Checked {
+pub(super) async fn shared_ids(context: &Context) -> Checked {
     let settings = context.expanded().await?;
     let Some(pair) = reused_ids::separately_numbered(context.sql().await?, settings).await? else {
         return Ok(Vec::new());

@@ -150,13 +150,7 @@ pub(super) async fn transactions(context: &Context) -> Checked {
     if let Store::Kafka(kafka) = context.configured.checkpoint().store() {
         let mut topics = vec![context.configured.checkpoint().topic().to_owned()];
         topics.extend(context.trial.get().and_then(|trial| trial.topics.first()).cloned());
-        let severity = if context.user == User::Check {
-            walpost_core::diagnostics::finding::Severity::Error
-        } else {
-            walpost_core::diagnostics::finding::Severity::Warning
-        };
-        let finding = walpost_kafka::client::release::too_old_for_transactions(kafka, &topics).await;
-        return Ok(Vec::from_iter(finding.map(|finding| Finding { severity, ..finding })));
+        return Ok(Vec::from_iter(walpost_kafka::client::release::too_old_for_transactions(kafka, &topics).await));
     }
     Ok(Vec::new())
 }

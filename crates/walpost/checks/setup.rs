@@ -16,7 +16,7 @@ use crate::operations::checking::marker_indexes;
 use crate::operations::setting_up::wanted::{self, Extras};
 
 /// Warns about the roles that can read the dead letters of an outbox, but not the outbox.
-pub(crate) async fn exposed_dead_letters(context: &Context) -> Checked {
+pub(super) async fn exposed_dead_letters(context: &Context) -> Checked {
     if context.configured.is_polling() || !context.configured.dead_letter().is_used_table() {
         return Ok(Vec::new());
     }
@@ -25,11 +25,11 @@ pub(crate) async fn exposed_dead_letters(context: &Context) -> Checked {
     access::exposed_dead_letters(context.sql().await?, &tables).await
 }
 
-/// Warns about each outbox that Supabase's web API shows. A first `init` refuses it instead.
-pub(crate) async fn exposed_outboxes(context: &Context) -> Checked {
-    let outboxes = context.expanded().await?.outboxes();
-    let tables: Vec<TableName> = outboxes.iter().map(|outbox| outbox.table.clone()).collect();
-    web_roles::exposed_to_web(context.sql().await?, &tables, Severity::Warning).await
+/// Reports each outbox that Supabase's web API shows. One tenant's table must not refuse a setup.
+pub(super) async fn exposed_outboxes(context: &Context) -> Checked {
+    let settings = if context.user == User::BeforeSetUp { &context.configured } else { context.expanded().await? };
+    let tables: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
+    web_roles::exposed_to_web(context.sql().await?, &tables, Severity::Error).await
 }
 
 /// Warns a relay that connects as an administrator, for which `init` would refuse.
@@ -38,13 +38,13 @@ pub(super) async fn foreign_code(context: &Context) -> Checked {
 }
 
 /// Warns about the functions of the application that another role owns.
-pub(crate) async fn functions_of_relay(context: &Context) -> Checked {
+pub(super) async fn functions_of_relay(context: &Context) -> Checked {
     let settings = &context.configured;
     let indexes_read_json = settings.is_polling() && wanted::in_own_schema(settings).reads_json;
     owning_relay::functions_of_relay(context.sql().await?, &wanted::with_enqueue(settings), indexes_read_json).await
 }
 
-pub(crate) async fn failing_dumps(context: &Context) -> Checked {
+pub(super) async fn failing_dumps(context: &Context) -> Checked {
     owning_relay::failing_dumps(context.sql().await?).await
 }
 
@@ -53,10 +53,9 @@ pub(super) async fn closed_schema(context: &Context) -> Checked {
     Ok(Vec::from_iter(owning_relay::closed_schema(context.sql().await?, &tables).await?))
 }
 
-/// Reports the indexes that reject the application's inserts. The relay can still publish, so it only warns.
-pub(crate) async fn marker_indexes(context: &Context) -> Checked {
-    let severity = if matches!(context.user, User::Check | User::Status) { Severity::Error } else { Severity::Warning };
-    marker_indexes::findings(context.sql().await?, context.expanded().await?, severity, |_| true).await
+/// Reports the indexes that reject the application's inserts.
+pub(super) async fn marker_indexes(context: &Context) -> Checked {
+    marker_indexes::findings(context.sql().await?, context.expanded().await?, |table| context.concerns(table)).await
 }
 
 /// Before the first `init` of WAL mode, all missing objects have one cause. This keeps the finding about the object

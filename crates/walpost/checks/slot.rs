@@ -1,6 +1,6 @@
 //! Checks the slot and the checkpoint.
 
-use indicatif::HumanBytes;
+use indicatif::{HumanBytes, HumanDuration};
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
@@ -9,6 +9,8 @@ use walpost_core::wal::recovery::Recovery;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::checks;
 use walpost_postgres::admin::inspect::Role;
+use walpost_postgres::admin::usage::Usage;
+use walpost_postgres::admin::writers::{Writer, writer_holding_slot};
 use walpost_postgres::wal::slot::two_phase_finding;
 
 use super::{Checked, Context};
@@ -18,6 +20,10 @@ use crate::telemetry::guard::Assessment;
 
 /// It is an error if less than 1/`SAFE_SHARE` of `max_slot_wal_keep_size` remains. The warning comes at half.
 const SAFE_SHARE: u64 = 10;
+
+/// A transaction is reported at the age of the alert `WalpostOldWriter`, or once it retains this much WAL.
+const OLD_WRITER_SECONDS: f64 = 3600.0;
+const MUCH_WAL_BYTES: u64 = 4 << 30;
 
 /// Reports why the relay would refuse to start.
 pub(super) async fn start(context: &Context) -> Checked {
@@ -88,7 +94,7 @@ fn missing_table(role: &Role) -> Vec<Finding> {
     findings
 }
 
-/// Reports a slot that retains too much WAL or is still being created, and a checkpoint that may be stale.
+/// Reports a slot that is beyond the guard or is still being created, and a checkpoint that may be stale.
 pub(super) async fn health(context: &Context) -> Checked {
     let position = context.position().await?;
     let usage = &position.usage;
@@ -98,24 +104,88 @@ pub(super) async fn health(context: &Context) -> Checked {
         findings.push(refusal(state, hint_of(state)));
     }
     findings.extend(Assessment::of_slot(context.configured.guard(), usage).and_then(|assessment| assessment.error()));
-    let Some(slot) = &usage.slot else { return Ok(findings) };
-    let remedy = "see `walpost man --read runbook#wal-grows`";
-    let left = slot.safe_bytes.map(|safe| u64::try_from(safe).unwrap_or_default());
-    if slot.wal_status.as_deref() == Some("unreserved") {
-        let message = "the slot is about to be invalidated: PostgreSQL may remove WAL that the slot needs at the \
-                       server's next checkpoint";
-        findings.push(Finding::error(codes::SLOT_UNRESERVED, "source.slot", message, remedy));
-    } else if let Some((left, limit)) = left.zip(usage.limit)
-        && left < limit / 2
-    {
-        let severity = if left < limit / SAFE_SHARE { Severity::Error } else { Severity::Warning };
-        let message = format!(
-            "the slot may be invalidated after {} more WAL, when it reaches max_slot_wal_keep_size",
-            HumanBytes(left)
-        );
-        findings.push(Finding::new(severity, codes::SLOT_NEAR_LIMIT, "source.slot", message, remedy));
-    }
     Ok(findings)
+}
+
+/// How close a slot is to `max_slot_wal_keep_size`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Pressure {
+    #[default]
+    None,
+    /// Less than half of the limit is left.
+    Near,
+    /// Less than 1/[`SAFE_SHARE`] is left.
+    Critical,
+    /// The server may remove the slot's WAL.
+    Unreserved,
+}
+
+impl Pressure {
+    pub(crate) fn of(usage: &Usage) -> Self {
+        if usage.slot.as_ref().is_some_and(|slot| slot.wal_status.as_deref() == Some("unreserved")) {
+            return Self::Unreserved;
+        }
+        match bytes_left(usage).zip(usage.limit) {
+            Some((left, limit)) if left < limit / SAFE_SHARE => Self::Critical,
+            Some((left, limit)) if left < limit / 2 => Self::Near,
+            _ => Self::None,
+        }
+    }
+}
+
+fn bytes_left(usage: &Usage) -> Option<u64> {
+    Some(u64::try_from(usage.slot.as_ref()?.safe_bytes?).unwrap_or_default())
+}
+
+/// Reports a slot that nears its limit, and a transaction that keeps it from releasing WAL.
+pub(super) async fn retained_wal(context: &Context) -> Checked {
+    let usage = context.usage().await?;
+    let pressure = Pressure::of(&usage);
+    // The relay has confirmed this much, so only an open transaction can still need it.
+    let confirmed = usage.retained().zip(usage.unconfirmed()).map_or(0, |(all, later)| all.saturating_sub(later));
+    let is_old = usage.oldest_writer_s.is_some_and(|age| age >= OLD_WRITER_SECONDS);
+    let may_be_held = pressure != Pressure::None && confirmed > usage.unconfirmed().unwrap_or_default();
+    let mut writer = None;
+    if usage.slot.is_some() && (may_be_held || is_old || confirmed >= MUCH_WAL_BYTES) {
+        writer = writer_holding_slot(context.sql().await?, &usage).await?.as_ref().map(writer_finding);
+    }
+    let remedy = "see `walpost man --read runbook#wal-grows`";
+    let finding = match pressure {
+        Pressure::None => return Ok(Vec::from_iter(writer)),
+        Pressure::Unreserved => {
+            let message = "the slot is about to be invalidated: PostgreSQL may remove WAL that the slot needs at the \
+                           server's next checkpoint";
+            Finding::error(codes::SLOT_UNRESERVED, "source.slot", message, remedy)
+        }
+        Pressure::Near | Pressure::Critical => {
+            let severity = if pressure == Pressure::Critical { Severity::Error } else { Severity::Warning };
+            let message = format!(
+                "the slot may be invalidated after {} more WAL, when it reaches max_slot_wal_keep_size",
+                HumanBytes(bytes_left(&usage).unwrap_or_default())
+            );
+            Finding::new(severity, codes::SLOT_NEAR_LIMIT, "source.slot", message, remedy)
+        }
+    };
+    Ok(vec![match writer {
+        Some(Finding { code, message, hint, .. }) => Finding { hint, ..finding }.cause(format!("{code} {message}")),
+        None => finding,
+    }])
+}
+
+fn writer_finding(writer: &Writer) -> Finding {
+    let age = writer.age.map(|age| format!(" for {}", HumanDuration(age))).unwrap_or_default();
+    let (transaction, hint) = match writer.pid {
+        Some(pid) => {
+            let hint = Hint::new("let that transaction end, or to abort it, run: ");
+            (format!("the open transaction of pid {pid}"), hint.sql(format!("SELECT pg_terminate_backend({pid})")))
+        }
+        None => {
+            let hint = Hint::new("commit it or roll it back. To find it, run: ");
+            ("a prepared transaction".to_owned(), hint.sql("SELECT * FROM pg_prepared_xacts ORDER BY prepared"))
+        }
+    };
+    let message = format!("{transaction} has kept the slot from releasing WAL{age}");
+    Finding::warning(codes::TRANSACTION_RETAINS_WAL, "source.slot", message, hint)
 }
 
 pub(super) async fn two_phase(context: &Context) -> Checked {

@@ -81,8 +81,8 @@ pub(super) async fn preflight_advice(context: &Context) -> Checked {
     let settings = &context.configured;
     let is_unavoidable = |finding: &Finding| settings.reads(Input::Pattern) && patterns::is_cost_warning(finding);
     let mut findings = preflight(context, |finding| !is_error(finding) && !is_unavoidable(finding)).await?;
-    // PostgreSQL's default is a valid choice, so only `check` warns about it, and not if the guard limits the WAL.
-    if context.user != User::Check || settings.guard().max.is_some() {
+    // The guard limits the WAL too.
+    if settings.guard().max.is_some() {
         for finding in findings.iter_mut().filter(|finding| finding.code == codes::WAL_RETENTION_UNLIMITED) {
             finding.severity = Severity::Note;
         }
@@ -157,6 +157,15 @@ pub(super) async fn backfills(context: &Context) -> Checked {
     }
     let will_create = context.configured.source().may_create() && context.user != User::Takeover;
     let pending = backfill::pending(context.sql().await?, &context.configured, will_create).await?;
+    Ok(pending.into_iter().filter_map(Result::err).collect())
+}
+
+/// Reports each backfill that could not run after a setup.
+pub(super) async fn planned_backfills(context: &Context) -> Checked {
+    if context.newness.as_ref().is_some_and(|newness| newness.lacks_outbox) {
+        return Ok(Vec::new());
+    }
+    let pending = backfill::pending(context.sql().await?, &context.configured, true).await?;
     Ok(pending.into_iter().filter_map(Result::err).collect())
 }
 

@@ -166,7 +166,7 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
     let limit = filter.limit.unwrap_or(u32::MAX);
     let (mut remaining, mut after_id, mut table) = (limit, -1, table::EntryTable::new());
     let mut has_deferred = false;
-    let mut heads = parked::Heads::default();
+    let mut heads = parked::Explainer::default();
     while remaining > 0 {
         let page = Filter { limit: Some(remaining.min(PAGE)), ..filter.clone() };
         let mut listed = admin.list(&page, after_id).await?;
@@ -250,7 +250,7 @@ async fn show(
     }
     match form {
         DlqFormat::Text => {
-            parked::Heads::default().explain(admin, &mut listed).await?;
+            parked::Explainer::default().explain(admin, &mut listed).await?;
             for line in show::lines(&listed, &entry) {
                 output::report(line);
             }

@@ -433,8 +433,7 @@ impl<'a> Explainer<'a> {
 
     /// Returns the command that checks or resends the unproven rows of this time.
     fn verification(&self, id: &str, time: Timestamp) -> String {
-        let has_reader = self.settings.destination().is_some_and(|destination| destination.kind.has_reader);
-        match has_reader || self.settings.kafka().is_some() {
+        match self.settings.can_read_back() {
             true => command(&format!("reconcile --since {}", time.to_rfc3339())),
             false => command(&format!("replay --id {} --include-unproven", quoted(id))),
         }

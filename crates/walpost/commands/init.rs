@@ -12,23 +12,21 @@ use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::sessions::on_standby;
-use walpost_postgres::client::sql;
 use walpost_postgres::set_up::access::Access;
 use walpost_postgres::set_up::{Caller, Difference, Plan, script};
 
 use self::summary::Summary;
 use crate::backends::database::STATEMENT_TIMEOUT;
-use crate::checks::{self, Context, User};
+use crate::checks::{self, Context, Report, Server, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::operations::error::SetupError;
+use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::long_reads;
-use crate::operations::reconfiguring::destination;
-use crate::operations::setting_up::polled::{Polled, refuse_errors};
+use crate::operations::setting_up::polled::Polled;
 use crate::operations::setting_up::setup::{Preparation, create_dlq_topic, needs_repair, refuse_foreign_code};
 use crate::operations::setting_up::wanted::Extras;
 use crate::output;
-use crate::report::problems;
+use crate::report::{self, problems};
 
 /// The options of `walpost init`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,8 +96,8 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     if let Some(polled) = Polled::of(settings) {
         return Ok(poll::prepare(polled, extras, run).await?);
     }
-    let mut preparation = Preparation::inspect(settings, Caller::Operator, extras, needs_repair).await?;
-    preparation.review(settings).await?;
+    let preparation = Preparation::inspect(settings, Caller::Operator, extras, needs_repair).await?;
+    let mut preparation = Box::pin(checks::review(settings, preparation)).await?;
     preparation.check_obstacles()?;
     if run != Run::Dry && preparation.leave_slot_to_relay() {
         announce(&preparation.plan);
@@ -108,7 +106,7 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     }
     let mut adoptions = preparation.adoption_warnings(settings).await?;
     if !adoptions.is_empty() || preparation.takes_over_idle_slot() {
-        adoptions.extend(checks::gaps::unreadable_slot(&Context::new(settings, User::Init)).await?);
+        adoptions.extend(checks::gaps::unreadable_slot(&Context::new(settings, User::BeforeSetUp)).await?);
     }
     if run == Run::Dry {
         say!("{}", script::dry_run(&preparation.plan).trim_end());
@@ -139,9 +137,6 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     for warning in preparation.warnings(settings).await {
         output::report(Hint::new("note: ").append(warning));
     }
-    for finding in preparation.missing_support(settings).await? {
-        output::report_finding("warning", &finding);
-    }
     match prepared.first_position {
         _ if preparation.plan.creates_slot() => {}
         Some(position) => report!("stored the first checkpoint at {position} in {}", preparation.store.place()),
@@ -169,38 +164,25 @@ fn announce(plan: &Plan) {
     problems::print(&notes, "note", output::report_problem);
 }
 
-/// Says who can read the relay's tables, tries the existing rows, and names the next step.
+/// Says who can read the relay's tables, runs the checks, and names the next step.
 async fn finish(settings: &Settings) -> Result<(), SetupError> {
-    let context = Context::new(settings, User::Init);
+    let context = Context::new(settings, User::AfterSetUp);
     if let Some(access) = Access::read(context.sql().await?).await? {
         report!("{access}");
     }
-    let mut warnings = checks::exposed_dead_letters(&context).await?;
-    warnings.extend(checks::exposed_outboxes(&context).await?);
-    warnings.extend(checks::shared_ids(&context).await?);
-    warnings.extend(checks::marker_indexes(&context).await?);
-    warnings.extend(checks::failing_dumps(&context).await?);
-    warnings.extend(checks::functions_of_relay(&context).await?);
-    let mut notes = Vec::new();
-    for finding in &context.trial().await.findings {
-        match finding.severity {
-            Severity::Note if finding.code == codes::ROWS_NOT_TRIED => {}
-            Severity::Note => notes.push(finding.clone()),
-            Severity::Warning | Severity::Error => warnings.push(finding.clone()),
-        }
+    let Report { findings, failure } = checks::run(&context, Server::Postgres).await;
+    for severity in [Severity::Warning, Severity::Note] {
+        let of_severity = Vec::from_iter(findings.iter().filter(|finding| finding.severity == severity).cloned());
+        problems::print(&of_severity, report::label(severity), output::report_problem);
     }
-    problems::print(&warnings, "warning", output::report_problem);
-    problems::print(&notes, "note", output::report_problem);
-    if settings.is_polling() && is_switching(context.sql().await?, settings).await? {
+    refuse_errors(&findings)?;
+    if let Some(error) = failure {
+        return Err(error.into());
+    }
+    if findings.iter().any(|finding| finding.code == codes::MODE_CHANGE_UNCONFIRMED) {
         report!("Next: follow the steps in `walpost man --read polling#switching-modes`");
     } else {
         output::report(Hint::new("Next: ").walpost("run"));
     }
     Ok(())
-}
-
-/// Returns whether a start would be refused until the switch from the other mode is complete.
-async fn is_switching(sql: &sql::Session, settings: &Settings) -> Result<bool, SetupError> {
-    let changes = destination::changes(sql, settings).await?;
-    Ok(changes.iter().any(|finding| finding.code == codes::MODE_CHANGE_UNCONFIRMED))
 }

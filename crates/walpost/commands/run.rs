@@ -21,7 +21,7 @@ use crate::runtime::drain::{Drain, until_stalled};
 use crate::runtime::signals::{Stop, start_deadline, within_deadline};
 use crate::runtime::supervisor::{Supervisor, takeover};
 use crate::runtime::table_session::seed;
-use crate::runtime::{checker, dlq_age, guard, partitions, poll, retention, systemd};
+use crate::runtime::{checker, dlq_age, guard, partitions, poll, problem_record, retention, systemd};
 use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
 use crate::telemetry::log::instance;
@@ -117,6 +117,7 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
         source = describe_database(source.connection()),
         slot = (!settings.is_polling()).then(|| source.slot().as_str()),
         sink = settings.sink_place(),
+        destination = settings.sink_in_words(),
         "starting"
     );
 
@@ -155,6 +156,7 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
             tracing::info!(code = "stopped", "stopped; the next start sends no event again");
         });
     }
+    spawn_local(problem_record::run(settings.clone(), status.clone()));
     let until = match end {
         End::Signal => None,
         End::Position(position) => Some(position),

@@ -31,6 +31,7 @@ use crate::checks::{self, Context, Position, Server, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::monitoring::endpoint::{self, Readiness};
+use crate::operations::monitoring::relay_problems;
 use crate::report::problems::Detail;
 
 /// How long to wait for a lock before it is reported.
@@ -53,8 +54,8 @@ struct Status<'a> {
     /// What the database shows, if the relay has not answered.
     delivery: Option<Delivery>,
     problems: Problems,
-    /// The rows in the DLQ that leave it without an operator.
-    deferred: u64,
+    /// What the instance that holds the slot has stored about its problems.
+    recorded: Vec<Finding>,
 }
 
 #[derive(Clone, Copy)]
@@ -74,7 +75,8 @@ pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
 pub(crate) async fn status_with(settings: Settings, format: StatusFormat, detail: Detail) -> Outcome {
     let context = Context::new(&settings, User::Status);
     let (source, relay) = tokio::join!(read_source(&context), endpoint::query(&settings));
-    let mut status = Status { source: None, relay, delivery: None, problems: Problems::default(), deferred: 0 };
+    let mut status =
+        Status { source: None, relay, delivery: None, problems: Problems::default(), recorded: Vec::new() };
     match source {
         Ok(source) => {
             status.source = source;
@@ -122,15 +124,26 @@ async fn try_to_read_source(context: &Context) -> Result<Option<Source<'_>>, Pos
 
 impl Status<'_> {
     async fn add_checks(&mut self, context: &Context) {
-        let report = checks::run(context, Server::Postgres).await;
+        let (report, recorded) = tokio::join!(checks::run(context, Server::Postgres), self.read_record(context));
+        self.recorded = recorded;
         for finding in report.findings {
             self.problems.add(finding);
         }
         if let Some(error) = report.failure {
             let finding = Finding::error(codes::CHECK_FAILED, "", "cannot finish the checks", "");
             self.problems.add(finding.because(&chain(&error)));
-        } else if let Some(Source::Slot(..)) = self.source {
-            self.deferred = context.waiting_rows().await.unwrap_or_default().iter().map(|route| route.rows).sum();
+        }
+    }
+
+    /// The checks report a database that cannot be read.
+    async fn read_record(&self, context: &Context) -> Vec<Finding> {
+        let Some((Source::Slot(position, _), sql)) = self.source.zip(context.connected()) else { return Vec::new() };
+        let has_answered = matches!(self.relay, Readiness::Responded { .. }) && !self.relay.is_standby();
+        match position.usage.slot.as_ref().and_then(|slot| slot.active_pid) {
+            Some(walsender) if !has_answered => {
+                relay_problems::findings(sql, &context.configured, walsender).await.unwrap_or_default()
+            }
+            _ => Vec::new(),
         }
     }
 
@@ -142,8 +155,14 @@ impl Status<'_> {
         let delivery = match delivery::without_relay(context, source).await {
             Some(delivery) => delivery,
             None if has_answered => return self.add_stuck_event(context, source).await,
-            None => delivery::judge(context, source, &self.problems).await,
+            None => delivery::judge(context, source, &self.problems, !self.recorded.is_empty()).await,
         };
+        for finding in std::mem::take(&mut self.recorded) {
+            // The record can be ten seconds old. An idle relay can still lack its destination.
+            if delivery.state != delivery::State::Idle || finding.code == codes::SINK_UNREACHABLE {
+                self.problems.add(finding);
+            }
+        }
         if let Some(problem) = &delivery.problem {
             self.problems.add(problem.clone());
         }
@@ -156,7 +175,7 @@ impl Status<'_> {
     /// A relay stays ready while one partition or key is stuck and the others flow.
     async fn add_stuck_event(&mut self, context: &Context, source: Source<'_>) {
         if self.relay.oldest_pending() > Some(delivery::MAX_AGE)
-            && let Some(problem) = delivery::judge(context, source, &self.problems).await.problem
+            && let Some(problem) = delivery::judge(context, source, &self.problems, false).await.problem
         {
             self.problems.add(problem);
         }

@@ -12,12 +12,11 @@ use crate::checks::{self, Context, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::monitoring::delivery::{OpenDeadLetters, Unsettled, Watch, no_relay};
-use crate::operations::setting_up::polled::refuse_errors;
 use crate::output;
 use crate::report::problems;
 use crate::telemetry::closed_route;
 
-use crate::operations::error::SetupError;
+use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::monitoring::slot_copy;
 
 /// How long a command that has timed out looks for a dead letter that explains it.
@@ -132,7 +131,7 @@ impl Waiter {
             Unsettled::Row(_) => {
                 let reason = self.watch.retry_reason().await.ok()??;
                 let finding = Finding::error(codes::POLL_ROWS_RETRYING, "", "the relay retries rows", "");
-                Some(closed_route::explain(finding, &reason))
+                Some(closed_route::explain(finding, &reason, "the events then go out by themselves"))
             }
             _ => None,
         }

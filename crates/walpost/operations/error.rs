@@ -1,6 +1,7 @@
 //! The error of an operation, and its conversion to the error of a command.
 
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::finding::Finding;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::checkpoint::Error as StoreError;
@@ -87,4 +88,10 @@ impl From<SetupError> for CommandError {
 pub(crate) fn start_error(state: &StartState) -> CommandError {
     let message = events::with_remedy(&state.message(), state.remedy().as_deref());
     CommandError::with_message(Exit::of_start(state), message)
+}
+
+/// Fails if any finding is an error.
+pub(crate) fn refuse_errors(findings: &[Finding]) -> Result<(), CommandError> {
+    let errors = Vec::from_iter(findings.iter().filter(|finding| finding.is_error()).cloned());
+    if errors.is_empty() { Ok(()) } else { Err(CommandError::of_findings(Exit::SourceRefused, errors)) }
 }

@@ -3,4 +3,5 @@
 pub(crate) mod delivery;
 pub(crate) mod dlq_listing;
 pub(crate) mod endpoint;
+pub(crate) mod relay_problems;
 pub(crate) mod slot_copy;

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use walpost_core::codes;
+use walpost_core::dlq::counts::DlqCounts;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::Name;
+use walpost_postgres::poll::waiting::ParkedRows;
 
 use crate::output::{Line, counted};
 
@@ -29,14 +31,12 @@ pub(crate) struct Events {
     pub(crate) is_paused: bool,
     /// Whether the database shows that no relay publishes, or that none makes progress.
     pub(crate) is_stopped: bool,
-    pub(crate) deferred: u64,
+    /// The entries of the DLQ. In poll mode, the dead rows and those that are parked behind them.
+    pub(crate) dlq: DlqCounts,
     pub(crate) retrying: u64,
+    /// The parked rows that a poller releases once the earlier event of their key is published.
+    pub(crate) behind_retries: u64,
     pub(crate) scheduled: u64,
-    pub(crate) failed: u64,
-    /// The events that are behind an earlier one of their key, unless that is deferred.
-    pub(crate) parked: u64,
-    /// The entries of the DLQ that an operator has marked.
-    pub(crate) marked: u64,
 }
 
 impl Events {
@@ -46,19 +46,31 @@ impl Events {
         gauge as u64
     }
 
-    /// Returns the number of events that are due, and that go out by themselves.
-    pub(crate) fn waiting(&self) -> Option<u64> {
-        Some(self.pending? + self.deferred + self.retrying + self.behind_retries())
+    /// Returns the counts of a polled table.
+    pub(crate) fn of_table(dead: u64, retrying: u64, parked: ParkedRows) -> Self {
+        let dlq = DlqCounts { failed: dead, parked: parked.behind_dead, ..DlqCounts::default() };
+        Self { dlq, retrying, behind_retries: parked.behind_retries, ..Self::default() }
     }
 
-    /// A poller releases these once the earlier event of their key is published.
-    fn behind_retries(&self) -> u64 {
-        if self.failed == 0 && self.retrying > 0 { self.parked } else { 0 }
+    /// Returns the number of events that are due, and that go out by themselves.
+    pub(crate) fn waiting(&self) -> Option<u64> {
+        Some(self.pending? + self.dlq.deferred + self.dlq.replaying + self.retrying + self.behind_retries)
+    }
+
+    /// Returns the number of events that wait behind an earlier one, for whatever reason.
+    pub(crate) fn parked(&self) -> u64 {
+        self.dlq.parked + self.behind_retries
     }
 
     /// Returns whether events wait for an operator.
     pub(crate) fn need_decision(&self) -> bool {
-        self.failed > 0 || self.parked > self.behind_retries()
+        self.dlq.failed > 0 || self.dlq.parked > 0
+    }
+
+    /// Returns whether more events are due than the relay sends at once.
+    pub(super) fn have_backlog(&self) -> bool {
+        let is_behind = self.pending > Some(0) && !self.keeps_up();
+        !self.is_paused && !self.is_stopped && (is_behind || self.dlq.replaying > 0)
     }
 
     /// Returns whether the relay is known to publish the pending events without a delay.
@@ -77,8 +89,10 @@ impl Events {
             _ => {}
         }
         parts.extend(self.waiting_text());
-        if self.scheduled > 0 {
-            parts.push(format!("{} {}", self.scheduled, Name::Scheduled));
+        for (count, name) in [(self.scheduled, Name::Scheduled), (self.dlq.dropping, Name::Dropping)] {
+            if count > 0 {
+                parts.push(format!("{count} {name}"));
+            }
         }
         parts.join(", ")
     }
@@ -87,21 +101,23 @@ impl Events {
         let pending = if self.keeps_up() { 0 } else { self.pending.unwrap_or(0) };
         let mut kinds = vec![
             (pending, Name::Pending),
-            (self.deferred, Name::Deferred),
+            (self.dlq.deferred, Name::Deferred),
+            (self.dlq.replaying, Name::Replaying),
             (self.retrying, Name::Retrying),
-            (self.behind_retries(), Name::Parked),
+            (self.parked(), Name::Parked),
         ];
         kinds.retain(|(count, _)| *count > 0);
+        let none = if self.dlq.failed > 0 { "no others" } else { "none" };
         let names = match kinds.as_slice() {
-            [] if self.pending? == 0 => return Some("none waiting".to_owned()),
-            [] => return Some("none waiting for more than a second".to_owned()),
+            [] if self.pending? == 0 => return Some(format!("{none} waiting")),
+            [] => return Some(format!("{none} waiting for more than a second")),
             [(_, name)] => name.to_string(),
             kinds => Vec::from_iter(kinds.iter().map(|(count, name)| format!("{count} {name}"))).join(", "),
         };
         let total = counted(kinds.iter().map(|(count, _)| count).sum(), "event");
         let about = if self.is_estimate && pending > 0 { "about " } else { "" };
         let mut text = format!("{about}{total} waiting ({names})");
-        if let Some(age) = self.oldest.filter(|_| pending > 0) {
+        if let Some(age) = self.oldest.filter(|_| pending > 0 || self.retrying > 0) {
             text += &format!(", the oldest for {} s", age.as_secs());
         }
         Some(text)
@@ -109,24 +125,24 @@ impl Events {
 
     /// Returns the finding about the keys of a polled table that failed or retrying events block.
     pub(crate) fn blocked_keys(&self, subject: String) -> Finding {
-        let blockers = match (self.failed, self.retrying) {
+        let blockers = match (self.dlq.failed, self.retrying) {
             (0, retrying) => counted(retrying, "retrying event"),
             (failed, 0) => counted(failed, "failed event"),
             (failed, retrying) => format!("{failed} failed and {retrying} retrying events"),
         };
         let hint = Hint::new("to see the events, run: ").walpost("dlq list");
-        if self.parked == 0 {
+        if self.parked() == 0 {
             let message = format!("later events with the same key would wait behind {blockers}");
             return Finding::warning(codes::POLL_KEYS_BLOCKED, subject, message, hint);
         }
-        let message = format!("{} {} behind {blockers} with the same key", events_are(self.parked), Name::Parked);
+        let message = format!("{} {} behind {blockers} with the same key", events_are(self.parked()), Name::Parked);
         Finding::error(codes::POLL_KEYS_BLOCKED, subject, message, hint)
     }
 
     pub(super) fn failure_remark(&self) -> Option<String> {
-        match self.failed {
+        match self.dlq.failed {
             _ if !self.need_decision() => None,
-            0 => Some(format!("{} {}", events_are(self.parked), Name::Parked)),
+            0 => Some(format!("{} {}", events_are(self.dlq.parked), Name::Parked)),
             1 => Some(format!("1 event has {}", Name::Failed)),
             failed => Some(format!("{failed} events have {}", Name::Failed)),
         }
@@ -136,7 +152,7 @@ impl Events {
         if self.is_paused {
             return Some("the relay is retrying");
         }
-        (self.pending > Some(0) && self.oldest > Some(MAX_LAG)).then_some("events are late")
+        ((self.pending > Some(0) || self.retrying > 0) && self.oldest > Some(MAX_LAG)).then_some("events are late")
     }
 
     /// Returns the lines about the events that wait for an operator.
@@ -144,15 +160,12 @@ impl Events {
         if !self.need_decision() {
             return Vec::new();
         }
-        let (name, count) = if self.failed > 0 { (Name::Failed, self.failed) } else { (Name::Parked, self.parked) };
+        let DlqCounts { failed, parked, .. } = self.dlq;
+        let (name, count) = if failed > 0 { (Name::Failed, failed) } else { (Name::Parked, parked) };
         let them = if count == 1 { "it" } else { "them" };
         let mut text = format!("{} not published until you replay or drop {them}", events_are(count));
-        if self.failed > 0 && self.parked > 0 {
-            let others = if self.retrying > 0 { " or a retrying event" } else { "" };
-            text += &format!("; {} {} behind {them}{others}", events_are(self.parked), Name::Parked);
-        }
-        if self.marked > 0 {
-            text += &format!("; {} marked for that already", events_are(self.marked));
+        if failed > 0 && parked > 0 {
+            text += &format!("; {} {} behind {them}", events_are(parked), Name::Parked);
         }
         let hint = Hint::new("to see why, run: ").walpost("dlq list");
         vec![Line::new(&name.to_string(), text), Line::new("hint", hint)]
@@ -169,6 +182,7 @@ mod tests {
 
     #[test]
     fn text_leaves_out_what_is_zero_or_unknown() {
+        let none = DlqCounts::default();
         let known = Events { pending: Some(0), ..Events::default() };
         let backlog = Events { pending: Some(340), is_estimate: true, oldest: Some(Duration::from_secs(12)), ..known };
         for (events, expected) in [
@@ -177,18 +191,23 @@ mod tests {
             (Events { per_second: Some(0.3), scheduled: 2, ..known }, "0.3 events/s, none waiting, 2 scheduled"),
             (Events { oldest: Some(Duration::ZERO), ..backlog }, "none waiting for more than a second"),
             (backlog, "about 340 events waiting (pending), the oldest for 12 s"),
-            (Events { deferred: 1, ..Events::default() }, "1 event waiting (deferred)"),
-            (Events { retrying: 1, parked: 2, ..known }, "3 events waiting (1 retrying, 2 parked)"),
+            (Events { dlq: DlqCounts { deferred: 1, ..none }, ..Events::default() }, "1 event waiting (deferred)"),
+            (Events { retrying: 1, behind_retries: 2, ..known }, "3 events waiting (1 retrying, 2 parked)"),
+            (Events { dlq: DlqCounts { failed: 1, ..none }, ..known }, "no others waiting"),
+            (Events { dlq: DlqCounts { failed: 1, parked: 2, ..none }, ..known }, "2 events waiting (parked)"),
         ] {
             assert_eq!(events.text(), expected);
         }
     }
 
     #[test]
-    fn only_failed_events_and_those_without_a_retry_before_them_need_a_decision() {
-        assert!(Events { retrying: 1, parked: 2, deferred: 3, ..Events::default() }.failure_lines().is_empty());
-        let lines = Events { failed: 1, parked: 2, ..Events::default() }.failure_lines();
+    fn only_failed_events_and_those_behind_them_need_a_decision() {
+        let dlq = DlqCounts { deferred: 3, replaying: 1, dropping: 1, ..DlqCounts::default() };
+        assert!(Events { retrying: 1, behind_retries: 2, dlq, ..Events::default() }.failure_lines().is_empty());
+        let events =
+            Events { pending: Some(0), ..Events::of_table(1, 2, ParkedRows { behind_dead: 2, behind_retries: 4 }) };
         let expected = "1 event is not published until you replay or drop it; 2 events are parked behind it";
-        assert_eq!(lines[0], Line::new("failed", expected));
+        assert_eq!(events.failure_lines()[0], Line::new("failed", expected));
+        assert_eq!(events.waiting(), Some(6));
     }
 }

@@ -14,7 +14,7 @@ use crate::output::{self, Line};
 const MIN_REPEATS: usize = 3;
 
 /// Each cause with the findings that follow from it, the most specific cause first.
-const EFFECTS: [(Code, &[Code]); 16] = [
+const EFFECTS: [(Code, &[Code]); 17] = [
     (
         codes::DATABASE_UNAVAILABLE,
         &[
@@ -25,16 +25,26 @@ const EFFECTS: [(Code, &[Code]); 16] = [
             codes::SLOT_METRICS_FAILED,
         ],
     ),
-    (codes::WAITING_FOR_LOCK, &[codes::POLL_ROWS_STUCK, codes::ROWS_NOT_TRIED]),
+    (codes::WAITING_FOR_LOCK, &[codes::RECONNECTING, codes::POLL_ROWS_STUCK, codes::ROWS_NOT_TRIED]),
+    (
+        codes::KAFKA_BROKER_UNREACHABLE,
+        &[codes::SINK_UNREACHABLE, codes::SINK_STALLED, codes::DELIVERY_STALLED, codes::POLL_ROWS_STUCK],
+    ),
     (codes::STATUS_LIMITED, &[codes::DLQ_UNREADABLE]),
     (codes::STANDBY_LAGGING, &[codes::WAL_NOT_SENT, codes::DELIVERY_STALLED]),
     (codes::TOPIC_TOO_FEW_REPLICAS, &[codes::SINK_STALLED, codes::PARTITION_STALLED, codes::DELIVERY_STALLED]),
     (
         codes::SINK_UNREACHABLE,
-        &[codes::ROWS_HELD, codes::SINK_STALLED, codes::POLL_ROWS_STUCK, codes::POLL_NO_INSTANCE],
+        &[
+            codes::ROWS_HELD,
+            codes::SINK_STALLED,
+            codes::POLL_ROWS_STUCK,
+            codes::POLL_NO_INSTANCE,
+            codes::DELIVERY_STALLED,
+        ],
     ),
     (codes::DLQ_FLOOD_LIMIT, &[codes::ROWS_HELD, codes::SINK_STALLED]),
-    (codes::ROWS_HELD, &[codes::SINK_STALLED, codes::POLL_ROWS_STUCK]),
+    (codes::ROWS_HELD, &[codes::SINK_STALLED, codes::POLL_ROWS_STUCK, codes::DELIVERY_STALLED]),
     (codes::PARTITION_STALLED, &[codes::SINK_STALLED, codes::DELIVERY_STALLED]),
     (codes::POLL_ROWS_RETRYING, &[codes::POLL_KEYS_BLOCKED]),
     (codes::POLL_NEWEST_ROWS_DEAD, &[codes::POLL_KEYS_BLOCKED]),
@@ -139,7 +149,9 @@ pub(crate) fn count(findings: &[Finding], severity: Severity) -> u64 {
 
 /// Returns the finding that explains another one, and that nothing else explains.
 fn first_cause<'a>(findings: &'a [Finding], effect: &Finding) -> Option<&'a Finding> {
-    let cause = listed_cause(findings, effect).or_else(|| missing_topic(findings, effect))?;
+    let cause = listed_cause(findings, effect)
+        .or_else(|| missing_topic(findings, effect))
+        .or_else(|| hold_with_same_cause(findings, effect))?;
     Some(first_cause(findings, cause).unwrap_or(cause))
 }
 
@@ -151,6 +163,14 @@ fn listed_cause<'a>(findings: &'a [Finding], effect: &Finding) -> Option<&'a Fin
         }
     }
     None
+}
+
+/// A poller's hold and its retrying rows are one problem, unless those rows have another cause.
+fn hold_with_same_cause<'a>(findings: &'a [Finding], effect: &Finding) -> Option<&'a Finding> {
+    if effect.code != codes::POLL_ROWS_RETRYING {
+        return None;
+    }
+    findings.iter().find(|hold| hold.code == codes::ROWS_HELD && hold.cause.is_some() && hold.cause == effect.cause)
 }
 
 /// Returns the error about the topic whose absence keeps rows waiting.

@@ -14,13 +14,16 @@ use walpost_postgres::admin::standby;
 use walpost_postgres::poll::old_snapshot::old_snapshot;
 
 use super::standbys::{IdleSlots, Standbys};
-use crate::checks::{self, Check, Context, Kind, Server, User};
+use crate::checks::dlq::DlqStatus;
+use crate::checks::list::{LIST, Sign};
+use crate::checks::slot::Pressure;
+use crate::checks::{self, Check, Context, Server, User};
 use crate::config::Settings;
 use crate::operations::reconfiguring::removals::{self, Counters};
 use crate::operations::setting_up::polled::Polled;
 use crate::telemetry::events;
 use crate::telemetry::findings::is_raised;
-use crate::telemetry::measurements::DeferredCount;
+use crate::telemetry::measurements::{DlqMeasurement, QueriedCounts};
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::upkeep::Upkeep;
 
@@ -32,11 +35,15 @@ const ROUND_INTERVAL: Duration = Duration::from_mins(1);
 /// How often the relay's own counters are compared. That costs the database nothing.
 const TICK: Duration = Duration::from_millis(500);
 
-/// The shortest time between two checks of the waiting rows, and the longest while some are waiting.
-const MIN_RECHECK_INTERVAL: Duration = Duration::from_secs(4);
-const MAX_RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The shortest time between two repetitions of the checks for one sign.
+const MIN_RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Such a check reads all open entries of the DLQ. With many of them, it waits until it stays below this rate.
+/// The longest, while they find something. The relay sees each change of the waiting rows, but not the end of a lock.
+const MAX_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_RECHECK_INTERVAL_OF_ROWS: Duration = Duration::from_secs(10);
+
+/// A check of the waiting rows reads all open entries of the DLQ. With many of them, it waits until it stays below this
+/// rate.
 const RECHECKED_ENTRIES_PER_SECOND: u64 = 1000;
 
 /// The instances of a rolling update differ for a while, which is only information.
@@ -56,32 +63,43 @@ struct Checker {
     idle_slots: IdleSlots,
     /// Whether a lock has kept a check of the last round from finishing.
     is_blocked: bool,
-    /// The relay's counters at the last check of the waiting rows, and its time.
-    waiting: (Waiting, Instant),
+    /// What the relay saw when it last repeated the checks of each sign, and when that was.
+    signs: BTreeMap<Sign, (Seen, Instant)>,
     /// When a difference between the instances was first seen, until it is logged as a warning.
     differs_since: Option<Instant>,
 }
 
-/// What the relay itself knows about the rows that wait for their route.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Waiting {
-    /// The open entries of the DLQ, and how many of them have not failed.
-    open: u64,
-    not_failed: u64,
-    is_retrying: bool,
+/// The state of a [`Sign`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Seen {
+    WaitingRows { open: u64, failed: u64, is_retrying: bool },
+    SlotPressure(Pressure),
+    Gaps(usize),
+    Blockage(bool),
 }
 
-impl Waiting {
-    fn of(status: &SharedStatus) -> Self {
-        let open = status.lock().letters.as_ref().map_or(0, |dlq| dlq.open);
-        let not_failed = open.saturating_sub(status.measurements().dlq.failed);
-        let is_retrying = status.poll().is_some_and(|poll| poll.retrying_rows > Some(0));
-        Self { open, not_failed, is_retrying }
+impl Seen {
+    fn of(sign: Sign, status: &SharedStatus) -> Self {
+        match sign {
+            Sign::WaitingRows => match status.poll() {
+                Some(poll) => Self::WaitingRows { open: 0, failed: 0, is_retrying: poll.retrying_rows > Some(0) },
+                None => {
+                    let DlqMeasurement { open, failed, .. } = status.measurements().dlq;
+                    Self::WaitingRows { open, failed, is_retrying: false }
+                }
+            },
+            Sign::SlotPressure => {
+                let pressure = status.lock().server.usage.as_ref().map(|(usage, _)| Pressure::of(usage));
+                Self::SlotPressure(pressure.unwrap_or_default())
+            }
+            Sign::Gaps => Self::Gaps(status.measurements().open_gaps),
+            Sign::Blockage => Self::Blockage(status.poll().is_some() && status.lock().link.is_none()),
+        }
     }
 
-    /// Failed events alone need no query, because the relay counts those itself.
-    fn needs_check(self, before: Self) -> bool {
-        self.not_failed != before.not_failed || self.is_retrying != before.is_retrying
+    fn min_interval(self) -> Duration {
+        let Self::WaitingRows { open, .. } = self else { return MIN_RECHECK_INTERVAL };
+        MIN_RECHECK_INTERVAL.max(Duration::from_secs(open / RECHECKED_ENTRIES_PER_SECOND))
     }
 }
 
@@ -92,10 +110,10 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         standbys: Standbys::default(),
         idle_slots: IdleSlots::default(),
         is_blocked: false,
-        waiting: (Waiting::default(), Instant::now()),
+        signs: BTreeMap::new(),
         differs_since: None,
     };
-    checker.status.measurements().dlq.checked = can_defer(&settings).then(DeferredCount::default);
+    checker.status.measurements().dlq.can_defer = can_defer(&settings);
     let finding = Finding::warning(codes::CHECK_FAILED, "source.url", "cannot check the database", "");
     let mut upkeep = Upkeep::of(&settings, &checker.status, finding.clone());
     let _ = timeout(FIRST_DELAY, until_awaited(&checker.status)).await;
@@ -109,8 +127,10 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         let next_round = Instant::now() + ROUND_INTERVAL;
         while Instant::now() < next_round {
             sleep(TICK).await;
-            if checker.is_recheck_due(&settings) {
-                checker.recheck_waiting_rows(&settings).await;
+            for sign in Sign::ALL {
+                if checker.is_recheck_due(sign) {
+                    checker.recheck(sign, &settings).await;
+                }
             }
         }
         outcome = checker.round(&settings).await;
@@ -134,16 +154,19 @@ async fn until_awaited(status: &SharedStatus) {
 impl Checker {
     /// Runs the checks that are due. After a failed query, it skips the other checks of the database.
     async fn round(&mut self, settings: &Settings) -> Result<(), PostgresError> {
+        let seen = Seen::of(Sign::WaitingRows, &self.status);
+        for sign in Sign::ALL {
+            self.signs.insert(sign, (Seen::of(sign, &self.status), Instant::now()));
+        }
         let mut context = Context::new(settings, User::Start);
-        let has_run_all =
-            checks::LIST.iter().all(|check| !check.applies(&context) || self.results.contains_key(check.name));
+        let has_run_all = LIST.iter().all(|check| !check.applies(&context) || self.results.contains_key(check.name));
         // The check of the automatic fill needs every table.
         if has_run_all && !settings.source().fills_lost_slot() {
             context.rechecked = Some(self.results.values().flatten().cloned().collect());
         }
         let mut outcome = Ok(());
         let mut is_blocked = false;
-        for check in checks::LIST.iter().filter(|check| check.applies(&context)) {
+        for check in LIST.iter().filter(|check| check.applies(&context)) {
             if !self.is_due(check) || (outcome.is_err() && check.server() == Server::Postgres) {
                 continue;
             }
@@ -154,6 +177,7 @@ impl Checker {
             }
         }
         outcome?;
+        self.keep_dlq_counts(&context, seen).await;
         self.record_lock(&context, is_blocked).await;
         if settings.connection().endpoints().len() > 1 && !settings.is_polling() {
             self.watch_standbys(&context).await?;
@@ -182,35 +206,37 @@ impl Checker {
         self.log_new(LOCKS, findings, Severity::Warning);
     }
 
-    fn is_recheck_due(&self, settings: &Settings) -> bool {
-        let (before, checked_at) = self.waiting;
-        let waiting = Waiting::of(&self.status);
-        if checked_at.elapsed().as_secs() < waiting.open / RECHECKED_ENTRIES_PER_SECOND {
-            return false;
-        }
-        if self.results.values().flatten().any(ends_by_itself) && checked_at.elapsed() >= MAX_RECHECK_INTERVAL {
-            return true;
-        }
-        let can_wait = settings.is_polling() || can_defer(settings);
-        can_wait && waiting.needs_check(before) && checked_at.elapsed() >= MIN_RECHECK_INTERVAL
+    fn is_recheck_due(&self, sign: Sign) -> bool {
+        let Some((before, checked_at)) = self.signs.get(&sign) else { return false };
+        let seen = Seen::of(sign, &self.status);
+        let has_findings = |check: &Check| self.results.get(check.name).is_some_and(|findings| !findings.is_empty());
+        let is_shown = LIST.iter().any(|check| check.repeats_on(sign) && has_findings(check));
+        let max_interval = if sign == Sign::WaitingRows { MAX_RECHECK_INTERVAL_OF_ROWS } else { MAX_RECHECK_INTERVAL };
+        let elapsed = checked_at.elapsed();
+        elapsed >= seen.min_interval() && (seen != *before || (is_shown && elapsed >= max_interval))
     }
 
-    /// Shows within seconds that rows have begun or ceased to wait. The next round reports a failed query.
-    async fn recheck_waiting_rows(&mut self, settings: &Settings) {
-        let waiting = Waiting::of(&self.status);
-        self.waiting = (waiting, Instant::now());
+    /// Shows within seconds that a problem has begun or ended. The next round reports a failed query.
+    async fn recheck(&mut self, sign: Sign, settings: &Settings) {
+        let seen = Seen::of(sign, &self.status);
         let context = Context::new(settings, User::Start);
-        for check in checks::LIST.iter().filter(|check| check.is_about_waiting_rows() && check.applies(&context)) {
+        for check in LIST.iter().filter(|check| check.repeats_on(sign) && check.applies(&context)) {
             if let Ok(findings) = check.findings(&context).await {
                 self.record(check, findings);
             }
         }
-        if can_defer(settings)
+        self.keep_dlq_counts(&context, seen).await;
+        self.signs.insert(sign, (seen, Instant::now()));
+    }
+
+    /// Keeps the counts that the checks have read while the relay had `seen` these waiting rows.
+    async fn keep_dlq_counts(&self, context: &Context, seen: Seen) {
+        if let Seen::WaitingRows { open, failed, .. } = seen
+            && can_defer(&context.configured)
             && context.connected().is_some()
-            && let Ok(routes) = context.waiting_rows().await
+            && let Ok(DlqStatus::Open(tally)) = context.dlq().await
         {
-            let deferred = routes.iter().map(|route| route.rows).sum();
-            self.status.measurements().dlq.checked = Some(DeferredCount { deferred, open: waiting.open });
+            self.status.measurements().dlq.queried = Some(QueriedCounts { counts: tally.counts, open, failed });
         }
     }
 
@@ -236,25 +262,22 @@ impl Checker {
     }
 
     fn record(&mut self, check: &Check, findings: Vec<Finding>) {
-        let shown = findings.iter().filter_map(|finding| match finding.severity {
-            Severity::Note => None,
-            // The relay's readiness shows a failing broker or route, and clears as soon as that recovers.
-            Severity::Error if check.server() == Server::Broker && !finding.code.is_lasting() => None,
-            Severity::Warning if check.kind == Kind::Advice => {
-                Some(Finding { severity: Severity::Note, ..finding.clone() })
-            }
-            _ => Some(finding.clone()),
-        });
+        let shown = findings.iter().filter_map(|finding| check.shown(finding));
         self.status.show_findings(check.name, shown.collect(), check.is_rechecked());
-        let highest_level = if check.kind == Kind::Health { Severity::Warning } else { Severity::Error };
-        self.log_new(check.name, findings, highest_level);
+        self.log_new(check.name, findings, check.log_level());
     }
 
     fn log_new(&mut self, check: &'static str, findings: Vec<Finding>, highest_level: Severity) {
         let known = self.results.remove(check).unwrap_or_default();
         let is_in = |list: &[Finding], finding: &Finding| list.iter().any(|other| other.is_same_problem(finding));
         for finding in &findings {
-            let is_new = !is_in(&known, finding);
+            // A problem is news again when it gets worse, or when its cause becomes known.
+            let is_known = |other: &Finding| {
+                let says_as_much =
+                    other.severity >= finding.severity && (other.cause.is_some() || finding.cause.is_none());
+                other.is_same_problem(finding) && says_as_much
+            };
+            let is_new = !known.iter().any(is_known);
             if finding.code == codes::INSTANCE_DIFFERS {
                 self.log_difference(finding, is_new);
             } else if is_new && !is_raised(finding) {

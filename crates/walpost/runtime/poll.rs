@@ -110,8 +110,7 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             Ok((table, membership))
         };
         let status = recorder.status();
-        let report = |wait: &_| lock_wait::record(status, wait);
-        let reason = match lock_wait::reporting(polled.settings.connection(), report, Box::pin(attempt)).await {
+        let reason = match lock_wait::recording(polled.settings.connection(), status, Box::pin(attempt)).await {
             Err(SetupError::Postgres(error))
                 if error.class().is_retried()
                     || matches!(error, PostgresError::PasswordCommand { .. } | PostgresError::LoginToken { .. }) =>

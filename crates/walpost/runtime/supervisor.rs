@@ -84,7 +84,10 @@ pub struct Supervisor {
 
 /// The things that happen once in the life of a process.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Milestones {
+    /// Whether the database may have this instance's marker.
+    is_marked: bool,
     /// Whether the setup for `source.create` has completed.
     is_prepared: bool,
     has_taken_slot: bool,
@@ -201,6 +204,9 @@ impl Supervisor {
                 Decision::End(outcome) => {
                     events::open_dead_letters(self.open_dead_letters);
                     self.recorder.stopping();
+                    if outcome.is_ok() {
+                        self.clear_marker().await;
+                    }
                     return (self.sink, outcome);
                 }
                 Decision::Reconnect => {}
@@ -269,9 +275,8 @@ impl Supervisor {
         let mut stop = self.stop.clone();
         let source = self.settings.connection().clone();
         let status = self.recorder.status().clone();
-        let report = |wait: &_| lock_wait::record(&status, wait);
         let connected = tokio::select! {
-            connected = lock_wait::reporting(&source, report, self.connect()) => connected,
+            connected = lock_wait::recording(&source, &status, self.connect()) => connected,
             () = stop.asked() => Err(AttemptEnd::StoppedBefore(self.save_progress().await)),
         };
         match connected {

@@ -9,8 +9,9 @@ use walpost_core::problem::Diagnostic;
 use walpost_core::problem::finding::{Finding, TopicId};
 use walpost_core::problem::hint::{Hint, Part};
 
-/// Adds the cause and the next step from a record's reason to a finding.
-pub(crate) fn explain(finding: Finding, reason: &str) -> Finding {
+/// Gives a finding the cause and the next step from a record's reason. `outcome` says what happens once a topic is
+/// open. Other reasons offer several steps, of which only some have that outcome.
+pub(crate) fn explain(finding: Finding, reason: &str, outcome: &str) -> Finding {
     let Diagnostic { code, hint, .. } = Diagnostic::parse(codes::DESTINATION_ROUTE_CLOSED, reason);
     let command = hint.parts().iter().find_map(|part| match part {
         Part::Shell(command) => Some(command),
@@ -25,11 +26,11 @@ pub(crate) fn explain(finding: Finding, reason: &str) -> Finding {
     let missing_topic = (code == codes::TOPIC_MISSING).then(|| TopicId::of(topic));
     let topic = format!("the topic \"{topic}\"");
     let name = if finding.subject == topic { "it" } else { &topic };
-    let hint = Hint::new(advice).shell(command).also(finding.hint.clone());
+    let hint = Hint::new(advice).shell(command).also(outcome);
     Finding { hint, missing_topic, ..finding }.cause(format!("{code} {name} {state}"))
 }
 
-pub(super) fn quoted_topic(reason: &str) -> Option<&str> {
+pub(crate) fn quoted_topic(reason: &str) -> Option<&str> {
     Some(reason.split_once("topic \"")?.1.split_once('"')?.0)
 }
 
@@ -37,13 +38,12 @@ pub(super) fn quoted_topic(reason: &str) -> Option<&str> {
 pub(crate) fn deferred(message: String, reason: &str) -> Option<Finding> {
     let (route, cause) = deferral::split(reason)?;
     let finding = Finding::error(codes::ROWS_DEFERRED, route, message, "");
-    let finding = match deferral::is_unlisted(reason) {
-        true => finding
-            .cause(cause)
-            .also("deploy a file that does, or see `walpost man --read outboxes#removing-an-outbox`"),
-        false => explain(finding, cause),
-    };
-    Some(finding.also("the deferred events then go out by themselves"))
+    if deferral::is_unlisted(reason) {
+        let hint = "deploy a file that does, and the deferred events go out by themselves. To remove the outbox instead, \
+                    see `walpost man --read outboxes#removing-an-outbox`";
+        return Some(finding.cause(cause).also(hint));
+    }
+    Some(explain(finding, cause, "the deferred events then go out by themselves"))
 }
 
 #[cfg(test)]
@@ -61,7 +61,7 @@ mod tests {
             ("the topic \"orders\"", "[topic_missing] it does not exist"),
             ("", "[topic_missing] the topic \"orders\" does not exist"),
         ] {
-            let finding = explain(Finding::error(codes::ROWS_DEFERRED, subject, "a", ""), MISSING);
+            let finding = explain(Finding::error(codes::ROWS_DEFERRED, subject, "a", ""), MISSING, "");
             assert_eq!((finding.cause.as_deref(), finding.hint.to_string().as_str()), (Some(cause), hint));
         }
     }
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn keeps_any_other_reason() {
         let reason = "[destination_route_closed] the server answered 404; correct the URL";
-        let finding = explain(Finding::error(codes::ROWS_DEFERRED, "a", "b", ""), reason);
+        let finding = explain(Finding::error(codes::ROWS_DEFERRED, "a", "b", "wait"), reason, "they go out");
         assert_eq!(finding.to_string(), format!("[rows_deferred] a: b: {reason}"));
     }
 }

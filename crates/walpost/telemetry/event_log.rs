@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, deferral};
@@ -17,7 +18,7 @@ pub(crate) type Attempt = (EventLabel, u32);
 
 /// Logs a line with the fields of an [`Attempt`], followed by its own fields and message.
 macro_rules! about {
-    ($level:ident, target: $target:expr, $attempt:expr, code = $code:literal, $($rest:tt)+) => {{
+    ($level:ident, target: $target:expr, $attempt:expr, code = $code:expr, $($rest:tt)+) => {{
         let (label, attempt_count): &$crate::telemetry::event_log::Attempt = $attempt;
         tracing::$level!(
             target: $target,
@@ -89,23 +90,24 @@ pub(crate) fn logs_dead_letter(count: u64) -> bool {
 }
 
 /// Logs a row that was moved to the DLQ. `count` is the number of such rows on this connection, and `failures` is the
-/// number of this row's failed deliveries.
-pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32) {
+/// number of this row's failed deliveries. `follows_deferred` is whether a deferred row has its key.
+pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32, follows_deferred: bool) {
     if !logs_dead_letter(count) {
         return;
     }
     let (reason, attempts) = match &entry.cause {
         Cause::Row(reason) | Cause::Route(reason) => (reason.as_str(), failures.max(1)),
+        Cause::Parked if follows_deferred => ("[row_deferred] it follows a deferred row with the same key", failures),
         Cause::Parked => ("[dlq_parked] parked behind an earlier row with the same key", failures),
     };
-    let outcome = match &entry.cause {
-        Cause::Route(reason) if deferral::is_deferred(reason) => {
-            "deferred an event, which goes out once its route opens"
+    let (code, outcome) = match &entry.cause {
+        _ if deferral::is_deferred(reason) => {
+            (codes::ROW_DEFERRED, "deferred an event, which goes out once its route opens")
         }
-        Cause::Parked => "parked an event behind an earlier one",
-        Cause::Row(_) | Cause::Route(_) => "an event has failed, and is in the DLQ",
+        Cause::Parked => (codes::ROW_DEAD_LETTERED, "parked an event behind an earlier one"),
+        Cause::Row(_) | Cause::Route(_) => (codes::ROW_DEAD_LETTERED, "an event has failed, and is in the DLQ"),
     };
-    about!(warn, &(EventLabel::of_dead_letter(entry), attempts), code = "row_dead_lettered",
+    about!(warn, &(EventLabel::of_dead_letter(entry), attempts), code = code.name(),
         table = %entry.table,
         commit_lsn = %entry.identity.commit_lsn,
         ordinal = entry.identity.ordinal,

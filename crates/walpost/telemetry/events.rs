@@ -27,6 +27,7 @@ use walpost_core::wal::session::{End, Notice, Session};
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::inspect::LateMember;
 use walpost_postgres::admin::preflight::Change;
+use walpost_postgres::own_records::publisher::Predecessor;
 
 use super::event_log;
 use crate::hint::command;
@@ -153,9 +154,17 @@ pub fn row_filters(filters: &[TextFinding]) {
 pub fn delivered(now: Moment) {
     static LOGGED: Once = Once::new();
     LOGGED.call_once(|| {
+        destination_checked(true);
         let since_start_ms = u64::try_from(now.elapsed().as_millis()).unwrap_or(u64::MAX);
         tracing::info!(code = "first_record_delivered", since_start_ms, "published the first event");
     });
+}
+
+/// Logs the result of this process's first login to the destination.
+pub(crate) fn destination_checked(is_usable: bool) {
+    static LOGGED: Once = Once::new();
+    let result = if is_usable { "the destination is reachable" } else { "the destination cannot be used yet" };
+    LOGGED.call_once(|| tracing::info!(code = "destination_checked", usable = is_usable, "{result}"));
 }
 
 /// Logs the summary of a session that has ended.
@@ -197,12 +206,22 @@ pub(crate) fn wait_ended(finding: &Finding) {
 }
 
 /// Logs that the previous instance left its marker. `since` is the commit time at the checkpoint.
-pub(crate) fn unclean_stop(previous: &str, since: Option<Timestamp>) {
+pub(crate) fn unclean_stop(previous: &Predecessor, since: Option<Timestamp>) {
+    let Predecessor { name: previous, has_server_restarted } = previous;
     let since = since.map(Timestamp::to_rfc3339);
     let events = match &since {
         Some(time) => format!("the events that were committed since {time}"),
         None => "its last events".to_owned(),
     };
+    if *has_server_restarted {
+        return tracing::info!(
+            code = "stop_unrecorded",
+            previous,
+            since,
+            "PostgreSQL has restarted, so the previous instance could not record how it stopped. If it was killed, \
+             {events} may be published twice"
+        );
+    }
     tracing::info!(
         code = "unclean_stop",
         previous,
@@ -252,7 +271,7 @@ pub fn reset_failed(failure: &Failure) {
 
 /// Logs the `count`th row dead-lettered on this connection. After the first hundred, only every hundredth is logged.
 pub fn set_aside(entry: &DeadLetter, count: u64) {
-    event_log::dead_lettered(entry, count, 0);
+    event_log::dead_lettered(entry, count, 0, false);
 }
 
 /// Logs the outcome of a marked dead letter.

@@ -109,7 +109,9 @@ impl Findings {
     pub(crate) fn all(&self) -> Vec<Shown> {
         let mut all: Vec<Shown> = Vec::new();
         for CheckResult { findings, is_rechecked } in self.results.values() {
-            all.extend(findings.iter().map(|finding| Shown { finding: finding.clone(), is_rechecked: *is_rechecked }));
+            let mut new = findings.clone();
+            new.retain(|finding| all.iter().all(|known| !known.finding.is_same_problem(finding)));
+            all.extend(new.into_iter().map(|finding| Shown { finding, is_rechecked: *is_rechecked }));
         }
         for finding in CONFIGURATION.get().into_iter().flatten() {
             if all.iter().all(|known| known.finding.code != finding.code) {

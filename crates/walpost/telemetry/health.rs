@@ -171,7 +171,7 @@ fn held(stream: &StreamSnapshot, now: Moment) -> Option<Finding> {
         return Some(held.because(&failure.reason));
     }
     let defer = "with dead_letter.on_closed_route = \"defer\", only the events of this topic would wait";
-    Some(closed_route::explain(held, &failure.reason).also(defer))
+    Some(closed_route::explain(held, &failure.reason, defer))
 }
 
 fn is_held_by_route(stream: &StreamSnapshot) -> bool {
@@ -184,6 +184,19 @@ fn is_held_by_route(stream: &StreamSnapshot) -> bool {
 #[must_use]
 pub fn stalls(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<String> {
     stall_findings(snapshot, now, limits).iter().map(Finding::to_string).collect()
+}
+
+/// Returns why a streaming relay does not deliver. Unlike its readiness, this includes a new outage while events wait.
+pub(crate) fn delivery_problems(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<Finding> {
+    let Some(stream) = &snapshot.link else { return Vec::new() };
+    let mut problems = Vec::from_iter(held(stream, now));
+    problems.extend(stall_reasons(snapshot, stream, now, limits));
+    if let Some((cause, _)) = snapshot.sink_away.as_ref().filter(|_| stream.view.owed.records > 0)
+        && problems.iter().all(|problem| problem.code != codes::SINK_UNREACHABLE)
+    {
+        problems.push(reason(codes::SINK_UNREACHABLE, "the sink is unavailable").because(cause));
+    }
+    problems
 }
 
 /// Like [`stalls`], with typed reasons.

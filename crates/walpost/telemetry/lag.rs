@@ -8,6 +8,8 @@
 //! 2. The time since the server was first seen with WAL that the relay has not received.
 //! 3. While there is no stream, the time since it went down, because any rows may have been committed since.
 //!
+//! In poll mode, the first is the age of the oldest row that is ready or waits for a retry.
+//!
 //! The lag is 0 when nothing is pending and the server has no more WAL. A standby instance has no lag.
 
 use std::time::Duration;

@@ -6,6 +6,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::LockWait;
 use walpost_postgres::client::sql;
@@ -17,6 +20,9 @@ use super::status::{Phase, SharedStatus};
 const INTERVAL: Duration = Duration::from_secs(2);
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The name under which the relay shows the lock.
+const CONNECTING: &str = "lock while connecting";
 
 /// Runs `work`. If a lock blocks one of the SQL sessions that `work` opens, calls `report`, and calls it again whenever
 /// the locked table or the blocking processes change.
@@ -32,8 +38,27 @@ pub(crate) async fn reporting<T>(
     }
 }
 
+/// Runs a relay's `work`, and shows a lock that blocks it for as long as it runs.
+pub(crate) async fn recording<T>(
+    connection: &ConnectionSettings,
+    status: &SharedStatus,
+    work: impl Future<Output = T>,
+) -> T {
+    let result = reporting(connection, |wait| record(status, wait), work).await;
+    status.show_findings(CONNECTING, Vec::new(), true);
+    result
+}
+
+/// Returns the way to end a lock of this process. 0 stands for a prepared transaction.
+pub(crate) fn hint(pid: i32) -> Hint {
+    if pid == 0 {
+        return Hint::new("commit that transaction, or roll it back");
+    }
+    Hint::new("wait for that transaction, or to abort it, run: ").sql(format!("SELECT pg_terminate_backend({pid})"))
+}
+
 /// Logs that the relay is waiting for a lock, and shows the wait in `/readyz` and `walpost status`.
-pub(crate) fn record(status: &SharedStatus, wait: &LockWait) {
+fn record(status: &SharedStatus, wait: &LockWait) {
     let table = wait.relation.as_ref().map(ToString::to_string);
     let message = wait.to_string();
     let (code, message) = walpost_core::diagnostics::code::split(&message);
@@ -41,6 +66,10 @@ pub(crate) fn record(status: &SharedStatus, wait: &LockWait) {
     let is_connecting = matches!(status.lock().phase, Phase::Starting | Phase::Reconnecting(_));
     if is_connecting {
         status.enter(Phase::Reconnecting(wait.to_string()), None);
+        if let Some(pid) = wait.blockers.first() {
+            let finding = Finding::error(codes::WAITING_FOR_LOCK, table.unwrap_or_default(), message, hint(*pid));
+            status.show_findings(CONNECTING, vec![finding], true);
+        }
     }
 }
 

@@ -1,9 +1,11 @@
 //! The measurements that both modes share, apart from those in the public [`Snapshot`](super::status::Snapshot).
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
+use walpost_core::dlq::counts::DlqCounts;
 use walpost_core::problem::Diagnostic;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_events::redact::matches::Matches;
@@ -44,6 +46,8 @@ pub(crate) struct Measurements {
     pub(super) publishing: Publishing,
     /// In poll mode, the table's pending rows, and when they were counted.
     pub(crate) pending_rows: Option<(u64, Moment)>,
+    /// Those of them that have not failed yet.
+    pub(crate) new_rows: u64,
     /// In poll mode, the holder of a snapshot that slows the reads.
     pub(crate) old_snapshot: Option<String>,
     /// Set while the guard is on and has a current measurement.
@@ -71,39 +75,49 @@ pub(crate) struct Measurements {
     /// While the relay streams, its progress, and the process that serves the stream.
     pub(crate) progress: Option<Report>,
     pub(crate) walsender: Option<Walsender>,
-    pub(crate) dlq: DlqCounts,
+    pub(crate) dlq: DlqMeasurement,
+    /// The number of gaps that the relay's last check of its outboxes has found.
+    pub(crate) open_gaps: usize,
+    /// The topic of the last record that has failed.
+    pub(crate) failed_topic: Option<Arc<str>>,
     /// When the oldest open dead letter was written, if that is known.
     pub(crate) oldest_dead_letter: Option<Timestamp>,
     /// The last round of `[reconcile]`.
     pub(crate) reconciliation: Option<Reconciliation>,
 }
 
-/// Divides the open entries of the DLQ. The relay counts the failed ones itself, but only a query shows whether a parked
-/// row is behind a deferred one.
+/// The open entries of the DLQ in WAL mode. The session counts them itself, but only a query shows whether a parked row
+/// is behind a deferred one.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct DlqCounts {
-    pub(crate) failed: u64,
-    /// The result of the last query. It is `None` unless the relay can defer rows.
-    pub(crate) checked: Option<DeferredCount>,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct DeferredCount {
-    pub(crate) deferred: u64,
-    /// The number of all open entries at that time.
+pub(crate) struct DlqMeasurement {
+    /// The session's counts of one moment.
     pub(crate) open: u64,
+    pub(crate) failed: u64,
+    pub(crate) can_defer: bool,
+    pub(crate) queried: Option<QueriedCounts>,
 }
 
-impl DlqCounts {
-    pub(crate) fn failed_and_deferred(self, open: u64) -> (u64, u64) {
-        let others = open.saturating_sub(self.failed);
-        let deferred = match self.checked {
-            None => 0,
-            // Until the next query, rows that no failed one can have parked must not look as if they need a decision.
-            Some(checked) if self.failed == 0 && checked.open != open => others,
-            Some(checked) => checked.deferred.min(others),
-        };
-        (self.failed, deferred)
+/// The result of a query, and the session's counts at that time.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct QueriedCounts {
+    pub(crate) counts: DlqCounts,
+    pub(crate) open: u64,
+    pub(crate) failed: u64,
+}
+
+impl DlqMeasurement {
+    /// Returns the counts of the last query while they are current, and otherwise the session's own.
+    pub(crate) fn counts(self) -> DlqCounts {
+        let Self { open, failed, can_defer, queried } = self;
+        if let Some(queried) = queried.filter(|queried| (queried.open, queried.failed) == (open, failed)) {
+            return queried.counts;
+        }
+        // Until the next query, rows that may leave by themselves must not look as if they need a decision.
+        let others = open.saturating_sub(failed);
+        let known_as_parked = queried.filter(|_| failed > 0).map_or(0, |queried| queried.counts.parked);
+        let may_be_deferred = can_defer && (failed == 0 || queried.is_some_and(|queried| queried.counts.deferred > 0));
+        let parked = if may_be_deferred { known_as_parked.min(others) } else { others };
+        DlqCounts { failed, parked, deferred: others - parked, ..DlqCounts::default() }
     }
 }
 
@@ -234,11 +248,17 @@ mod tests {
 
     #[test]
     fn new_entries_count_as_deferred_unless_an_event_has_failed() {
-        let checked = Some(DeferredCount { deferred: 2, open: 3 });
-        assert_eq!(DlqCounts { failed: 0, checked }.failed_and_deferred(3), (0, 2));
-        assert_eq!(DlqCounts { failed: 0, checked }.failed_and_deferred(5), (0, 5));
-        assert_eq!(DlqCounts { failed: 1, checked }.failed_and_deferred(5), (1, 2));
-        assert_eq!(DlqCounts { failed: 0, checked: None }.failed_and_deferred(5), (0, 0));
+        let counts = |failed, parked, deferred| DlqCounts { failed, parked, deferred, ..DlqCounts::default() };
+        let queried = Some(QueriedCounts { counts: counts(1, 1, 2), open: 4, failed: 1 });
+        for (open, failed, can_defer, queried, expected) in [
+            (4, 1, true, queried, counts(1, 1, 2)),
+            (9, 1, true, queried, counts(1, 1, 7)),
+            (5, 0, true, None, counts(0, 0, 5)),
+            (5, 1, true, None, counts(1, 4, 0)),
+            (5, 0, false, None, counts(0, 5, 0)),
+        ] {
+            assert_eq!(DlqMeasurement { open, failed, can_defer, queried }.counts(), expected);
+        }
     }
 
     #[test]

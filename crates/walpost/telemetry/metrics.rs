@@ -19,11 +19,12 @@ use super::findings::Shown;
 use super::guard::Assessment;
 use super::health::{Evaluation, Health, Limits, evaluate, has_lasted};
 use super::lag::behind;
-use super::measurements::{DlqCounts, Measurements};
+use super::measurements::Measurements;
 use super::process::{self, Process};
 use super::server::wall_clock;
 use super::status::{Phase, PollSnapshot, SharedStatus, Snapshot};
 use super::takeover::Role;
+use crate::report::Events;
 
 /// The media type of [`render`]'s text.
 pub const CONTENT_TYPE: &str = TEXT_FORMAT;
@@ -152,8 +153,15 @@ impl<'a> Facts<'a> {
         Some(number(view.owed.records as u64 + self.measurements.publishing.density.events_in(unreceived)))
     }
 
-    pub(crate) fn dlq_counts(&self) -> DlqCounts {
-        self.measurements.dlq
+    /// Returns the counts of the events that are not published, apart from their age and their rate.
+    pub(crate) fn events(&self) -> Events {
+        let pending = self.pending_events().filter(|_| self.snapshot.link.is_some()).map(Events::count);
+        let Some(poll) = self.poll else {
+            let dlq = self.snapshot.letters.as_ref().map(|_| self.measurements.dlq.counts()).unwrap_or_default();
+            return Events { pending, dlq, is_estimate: true, ..Events::default() };
+        };
+        let counts = Events::of_table(poll.dead_rows, poll.retrying_rows.unwrap_or(0), poll.parked_rows);
+        Events { pending: pending.map(|_| self.measurements.new_rows), ..counts }
     }
 
     pub(crate) fn circuit_breaker(&self) -> &'static str {

@@ -113,7 +113,7 @@ pub(super) fn report(inputs: &Inputs<'_>) -> Report {
 fn in_words(inputs: &Inputs<'_>) -> words::Report {
     let (mut findings, state) = problems::collect(inputs.facts);
     let events = events(inputs);
-    if let Some(route) = inputs.route.filter(|_| inputs.is_polling && events.parked > 0) {
+    if let Some(route) = inputs.route.filter(|_| inputs.is_polling && events.parked() > 0) {
         findings.push(events.blocked_keys(format!("outbox {}", route.source())));
     }
     if !inputs.has_details {
@@ -128,6 +128,7 @@ fn in_words(inputs: &Inputs<'_>) -> words::Report {
     let elsewhere = Hint::new("only the active instance knows; run: ").walpost("status");
     words::Report {
         flow: relay.is_standby.then_some(elsewhere),
+        has_backlog: false,
         findings,
         state,
         relay,
@@ -139,18 +140,10 @@ fn in_words(inputs: &Inputs<'_>) -> words::Report {
 
 fn events(inputs: &Inputs<'_>) -> Events {
     let Inputs { snapshot, facts, .. } = *inputs;
-    let retrying = inputs.retrying_rows.unwrap_or(0);
-    let mut events = Events { retrying, ..Events::default() };
-    if let Some(dlq) = &snapshot.letters {
-        (events.failed, events.deferred) = facts.dlq_counts().failed_and_deferred(dlq.open);
-        events.parked = dlq.open.saturating_sub(events.failed + events.deferred);
-    }
+    let mut events = facts.events();
     // A relay without a connection does not know what is waiting.
     if snapshot.link.is_some() {
         events.per_second = Some(inputs.history.recent_rate());
-        // A poller's count includes the rows that it retries.
-        events.pending = facts.pending_events().map(|gauge| Events::count(gauge).saturating_sub(retrying));
-        events.is_estimate = !inputs.is_polling;
         events.oldest = facts.oldest_pending_seconds().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         events.is_paused = facts.circuit_breaker() != "closed";
     }

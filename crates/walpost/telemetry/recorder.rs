@@ -5,6 +5,7 @@ mod poll;
 use std::sync::Arc;
 use std::time::Duration;
 
+use poll::PollOutage;
 pub(crate) use poll::PollReport;
 use walpost_core::codes;
 use walpost_core::delivery::breaker::Breaker;
@@ -42,7 +43,11 @@ pub struct Recorder {
     traffic_copied_at: Option<Moment>,
     checkpoint_due_since: Option<Moment>,
     checkpointed_at: Option<Moment>,
+    /// Lasts until the sink has answered for a record, if any is waiting. A probe alone proves too little.
     sink_outage: Option<(String, Moment)>,
+    /// Whether the sink's own probe succeeds.
+    is_sink_reachable: bool,
+    poll_outage: PollOutage,
     unreadable_requests: Option<(Option<Arc<str>>, Moment)>,
     publishing: Publishing,
     past_rate_limited: Duration,
@@ -67,6 +72,8 @@ impl Recorder {
             checkpoint_due_since: None,
             checkpointed_at: None,
             sink_outage: None,
+            is_sink_reachable: true,
+            poll_outage: PollOutage::default(),
             unreadable_requests: None,
             publishing: Publishing::default(),
             past_rate_limited: Duration::ZERO,
@@ -107,6 +114,19 @@ impl Recorder {
     /// Counts a failed delivery.
     pub fn undelivered(&mut self, failure: &Failure) {
         *self.totals.undelivered.entry(class_label(failure.class)).or_default() += 1;
+        // That failure is the cause from now on.
+        self.end_sink_outage(failure.class != Class::Withdrawn);
+    }
+
+    /// Remembers the topic of a record that has failed.
+    pub(crate) fn failed_in(&self, topic: Option<Arc<str>>) {
+        self.status.measurements().failed_topic = topic;
+    }
+
+    fn end_sink_outage(&mut self, is_proven: bool) {
+        if is_proven && self.is_sink_reachable {
+            self.sink_outage = None;
+        }
     }
 
     /// Counts a failed delivery report. Unless the broker has rejected the record, it may have stored it.
@@ -139,10 +159,12 @@ impl Recorder {
 
     /// Records why the sink is unreachable, or `None` if it is reachable.
     pub fn sink_unreachable(&mut self, reason: Option<&str>) {
+        self.is_sink_reachable = reason.is_none();
         match (&mut self.sink_outage, reason) {
+            (_, None) => {}
             (Some((known, _)), Some(reason)) if known == reason => {}
             (Some((known, _)), Some(reason)) => reason.clone_into(known),
-            (known, reason) => *known = reason.map(|reason| (reason.to_owned(), self.status.clock().now())),
+            (known, Some(reason)) => *known = Some((reason.to_owned(), self.status.clock().now())),
         }
     }
 
@@ -294,6 +316,7 @@ impl Recorder {
         let view = session.view();
         let has_acknowledged =
             std::mem::replace(&mut self.delivered_before, self.totals.delivered) != self.totals.delivered;
+        self.end_sink_outage(has_acknowledged || view.owed.records == 0);
         let stream = next_snapshot(self.stream.as_ref(), view, has_acknowledged, self.checkpoint_due_since, now);
         self.totals.counters = sum(self.past, stream.view.counters);
         match (&self.stream, &stream.view) {
@@ -313,7 +336,10 @@ impl Recorder {
         }
         let dlq = DlqSnapshot { open: session.open_dead_letters(), parked_keys: session.parked_keys() as u64 };
         self.status.set_durable(Some((session.durable_position(), dlq.open)));
-        self.status.measurements().dlq.failed = session.failed_dead_letters();
+        let mut measurements = self.status.measurements();
+        measurements.dlq.open = dlq.open;
+        measurements.dlq.failed = session.failed_dead_letters();
+        drop(measurements);
         self.copy_progress(session, &stream.view);
         let mut snapshot = self.status.lock();
         snapshot.letters = Some(dlq);
@@ -342,7 +368,7 @@ impl Recorder {
     /// broker opens it too, and it stays half open while the records from that time are unacknowledged.
     fn copy_publishing(&mut self, retries: Breaker, awaits_acknowledgement: bool) {
         self.set_breaker(match retries {
-            _ if self.sink_outage.is_some() => Breaker::Open,
+            _ if !self.is_sink_reachable => Breaker::Open,
             Breaker::Closed if awaits_acknowledgement && self.publishing.breaker != Breaker::Closed => {
                 Breaker::HalfOpen
             }

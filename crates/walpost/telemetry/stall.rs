@@ -20,21 +20,45 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
     let mut logged = LoggedCodes::default();
     // A failed delivery is logged at once, so its end needs a line even if it was too short for a stall.
-    let mut was_held = false;
+    let mut trouble: Option<Trouble> = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let snapshot = status.read();
-        let is_streaming = snapshot.link.as_ref().is_some_and(|stream| !stream.view.is_stopping);
         let reasons = health::stall_findings(&snapshot, status.clock().now(), limits);
-        let is_held = snapshot.link.as_ref().is_some_and(|stream| stream.held_since.is_some());
-        let has_hold_ended = std::mem::replace(&mut was_held, is_held) && !is_held;
         if logged.add(&reasons) {
             let reason = Vec::from_iter(reasons.iter().map(Finding::to_string)).join("; ");
             tracing::warn!(code = "delivery_stalled", reason, "delivery is stalled");
-        } else if is_streaming && reasons.is_empty() && (has_hold_ended || !logged.0.is_empty()) {
+        }
+        let delivered = snapshot.totals.delivered;
+        let Some(stream) = snapshot.link.as_ref().filter(|stream| !stream.view.is_stopping) else { continue };
+        if stream.held_since.is_some() || !reasons.is_empty() {
+            trouble.get_or_insert(Trouble { delivered, idle_checks: 0 }).idle_checks = 0;
+            continue;
+        }
+        let is_idle = stream.view.owed.records == 0
+            && snapshot.sink_away.is_none()
+            && snapshot.letters.as_ref().is_none_or(|dlq| dlq.open == 0)
+            && status.poll().is_none_or(|poll| poll.retrying_rows == Some(0));
+        if trouble.take_if(|trouble| trouble.has_ended(delivered, is_idle)).is_some() {
             logged.0.clear();
             tracing::info!(code = "delivery_resumed", "delivery has resumed");
         }
+    }
+}
+
+/// A stall or a hold whose end has not been logged.
+struct Trouble {
+    /// The number of delivered records when it began.
+    delivered: u64,
+    /// How many checks in a row have found no waiting event since.
+    idle_checks: u32,
+}
+
+impl Trouble {
+    /// While events wait, only a delivery is a recovery. A new session needs a moment to receive them again.
+    fn has_ended(&mut self, delivered: u64, is_idle: bool) -> bool {
+        self.idle_checks = if is_idle { self.idle_checks + 1 } else { 0 };
+        delivered > self.delivered || self.idle_checks >= 2
     }
 }
 
@@ -60,6 +84,14 @@ mod tests {
     use walpost_core::codes;
 
     use super::*;
+
+    #[test]
+    fn while_events_wait_only_a_delivery_is_a_recovery() {
+        let mut trouble = Trouble { delivered: 5, idle_checks: 0 };
+        assert!(![false, true, false, true].into_iter().any(|is_idle| trouble.has_ended(5, is_idle)));
+        assert!(trouble.has_ended(5, true));
+        assert!(Trouble { delivered: 5, idle_checks: 0 }.has_ended(6, false));
+    }
 
     #[test]
     fn a_stall_is_logged_again_only_when_its_cause_changes() {

@@ -12,6 +12,7 @@ use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, View};
 use walpost_core::wal::traffic::Flow;
 use walpost_postgres::admin::usage::Usage;
+use walpost_postgres::poll::waiting::ParkedRows;
 
 use super::clock::Clock;
 use super::horizon::Horizon;
@@ -56,6 +57,8 @@ pub(crate) struct PollSnapshot {
     pub(super) leases: usize,
     pub(super) fenced_writes: u64,
     pub(crate) retrying_rows: Option<u64>,
+    pub(super) dead_rows: u64,
+    pub(super) parked_rows: ParkedRows,
     /// The time of the oldest pending row at the last sweep, if there was one. `None` before the first sweep.
     #[allow(clippy::option_option, reason = "an unknown age is not an empty table")]
     pub(super) oldest_pending: Option<Option<Timestamp>>,

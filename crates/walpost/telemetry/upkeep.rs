@@ -48,7 +48,12 @@ impl Upkeep {
         }
         let now = self.status.clock().now();
         if now.since(*self.failing_since.get_or_insert(now)) >= self.patience {
-            raise_once(self.finding.clone().because(&reason), Lifetime::UntilCleared);
+            let mut finding = self.finding.clone();
+            // The job's own hint only guesses at the cause.
+            if let Some(advice) = codes::in_message(&reason).filter_map(|entry| entry.advice).last() {
+                finding.hint = advice.next_step.into();
+            }
+            raise_once(finding.because(&reason), Lifetime::UntilCleared);
         }
     }
 

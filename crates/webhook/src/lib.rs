@@ -10,6 +10,7 @@ use walpost_sink::{DebeziumSink, Key, Kind, PARTITIONS_KEY, PROXY_KEY, TLS_KEYS,
 /// The destination `webhook`.
 pub const KIND: Kind = Kind {
     name: "webhook",
+    display_name: "the webhook",
     header: "[sink.webhook]",
     doc: &["The HTTP endpoint of the `webhook` sink. See [Webhooks](webhooks.md)."],
     key_groups: &[KEYS, TLS_KEYS],

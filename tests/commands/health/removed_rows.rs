@@ -122,6 +122,19 @@ fn without_triggers_a_truncation_is_reported_and_a_rewrite_is_not() {
     assert_quiet(&shop, LOSS);
 }
 
+#[test]
+#[ignore = "slow: waits for the statistics"]
+fn without_triggers_a_few_rollbacks_before_a_truncation_are_only_a_note() {
+    let (shop, _receiver) = shop_and_receiver("poll");
+    shop.rig.sql(DROP_TRIGGERS);
+    shop.call("run --drain").assert_success();
+    shop.write(80, "n");
+    shop.rig.sql("BEGIN; SELECT walpost.enqueue('order', 'k', 'Changed', '1') FROM generate_series(1, 15); ROLLBACK");
+    shop.call("run --drain").assert_success();
+    shop.rig.sql("TRUNCATE outbox");
+    eventually("the note", || shop.call("check").output.says(&format!("note: {LOSS}")));
+}
+
 /// Lets the first of these rows fail, and parks the others behind it.
 fn block_key(shop: &Shop, key: &str, rows: u32) {
     shop.rig.sql(&format!(

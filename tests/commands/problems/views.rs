@@ -87,22 +87,26 @@ impl Scene {
         without_values(&text.replace(&self.shop.topic(""), "shop.").replace(env!("CARGO_PKG_VERSION"), "VERSION"))
     }
 
-    /// Returns the lines of the page, in the form that `status` prints.
     fn page(&self) -> String {
-        let report: Value = serde_json::from_str(&ask(self.address, "GET", "/status.json").unwrap().body).unwrap();
-        let mut lines = Vec::new();
-        for problem in report["problems"].as_array().unwrap().iter().filter(|problem| problem["level"] != "info") {
-            lines.extend(problem["lines"].as_array().unwrap());
-        }
-        lines.extend(report["failed"].as_array().unwrap());
-        lines.extend(report["overview"].as_array().unwrap());
-        let mut text = format!("status: {}\n", report["summary"].as_str().unwrap());
-        for line in lines {
-            let words: Hint = serde_json::from_value(line["text"].clone()).unwrap();
-            text += &format!("{}: {words}\n", line["label"].as_str().unwrap());
-        }
-        text
+        page_text(self.address)
     }
+}
+
+/// Returns the lines of the page, in the form that `status` prints.
+pub(super) fn page_text(address: SocketAddr) -> String {
+    let report: Value = serde_json::from_str(&ask(address, "GET", "/status.json").unwrap().body).unwrap();
+    let mut lines = Vec::new();
+    for problem in report["problems"].as_array().unwrap().iter().filter(|problem| problem["level"] != "info") {
+        lines.extend(problem["lines"].as_array().unwrap());
+    }
+    lines.extend(report["failed"].as_array().unwrap());
+    lines.extend(report["overview"].as_array().unwrap());
+    let mut text = format!("status: {}\n", report["summary"].as_str().unwrap());
+    for line in lines {
+        let words: Hint = serde_json::from_value(line["text"].clone()).unwrap();
+        text += &format!("{}: {words}\n", line["label"].as_str().unwrap());
+    }
+    text
 }
 
 /// Returns the words that both views must share. The page has a card for each note.

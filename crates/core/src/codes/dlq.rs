@@ -9,7 +9,8 @@ section! {
      `walpost dlq show ID`. If the relay exits with code 11, see [blocked \
      starts](dead-letters.md#when-dead-letters-block-a-start).";
 
-    ROW_DEFERRED = "row_deferred": "The row waits in the DLQ, and is sent automatically once its route opens.";
+    ROW_DEFERRED = "row_deferred" (Passing):
+        "The row waits in the DLQ, and is sent automatically once its route opens.";
     ROWS_DEFERRED = "rows_deferred" (Lasting):
         "Events are [deferred](dead-letters.md#closed-routes). Open their route, or deploy the file with their outbox.";
     DLQ_FLOOD_LIMIT = "dlq_flood_limit": "The DLQ has reached `dead_letter.flood_limit`. Replay or drop dead letters.",

@@ -9,7 +9,7 @@ section! {
 
     KAFKA_UNREACHABLE = "kafka_unreachable" (Passing): "No broker answers.",
         Advice::cause(Severity::Error, "Kafka is unreachable", "kafka-is-down",
-            "Check the brokers and their disks, DNS and `bootstrap.servers`. The relay resumes by itself.");
+            "Check the brokers, DNS, `bootstrap.servers` and `security.protocol`. `walpost check` tries them.");
     PARTITION_STALLED = "partition_stalled" (Lasting):
         "The named partition does not acknowledge records, but others do. It has no leader, too few in-sync replicas \
          or a slow broker.";
@@ -17,13 +17,17 @@ section! {
         "Records did not reach a healthy partition, usually of a recreated topic. The relay replaces its client.";
     KAFKA_CLIENT_NOT_ADDED = "kafka_client_not_added" (Passing):
         "An extra Kafka client could not connect, or got no producer ID. Delivery continues, but can be slower.";
+    KAFKA_BROKER_UNREACHABLE = "kafka_broker_unreachable" (Lasting):
+        "The relay cannot connect to an address that the cluster advertises. Correct `advertised.listeners`.",
+        Advice::cause(Severity::Error, "A broker's advertised address is unreachable", "kafka-is-down",
+            "Correct the broker's `advertised.listeners`, or use a listener that the relay can reach.");
     KAFKA_TOO_OLD = "kafka_too_old" (Lasting): "Exactly-once delivery needs Kafka 3.6 or later.";
     KAFKA_IDEMPOTENCE_REFUSED = "kafka_idempotence_refused" (Passing):
         "The cluster denies or lacks idempotent writes, which the relay needs.";
     KAFKA_LOGIN_FAILED = "kafka_login_failed" (Passing):
         "The brokers reject the relay's credentials or TLS settings. Correct `[sink.kafka]`.",
         Advice::cause(Severity::Error, "The Kafka login fails", "kafka-is-down",
-            "Update the credentials, or check the token source.");
+            "Correct the credentials, or `ssl.ca.location` if the broker's certificate is not trusted.");
     KAFKA_TOKEN_UNAVAILABLE = "kafka_token_unavailable" (Passing):
         "The relay has no valid OAUTHBEARER token, so events wait. The message names the token source and the remedy.",
         Advice::cause(Severity::Error, "The Kafka login fails", "kafka-is-down",
@@ -64,7 +68,7 @@ section! {
             "Check that the sink responds. If it is Kafka, each partition needs a leader and enough in-sync replicas.");
     SINK_UNREACHABLE = "sink_unreachable" (Lasting): "The sink is unreachable; the cause follows.",
         Advice::reason(Severity::Error, "Kafka is unreachable", "kafka-is-down",
-            "Check the brokers and their disks, DNS and `bootstrap.servers`. The relay resumes by itself.");
+            "Check the brokers, DNS, `bootstrap.servers` and `security.protocol`. `walpost check` tries them.");
     SINK_RESET_FAILED = "sink_reset_failed" (Passing): "The sink could not be reset; the relay retries.";
     TRANSACTION_BEGIN_FAILED = "transaction_begin_failed": "A Kafka transaction could not begin.";
     TRANSACTION_COMMIT_FAILED = "transaction_commit_failed":

@@ -22,6 +22,9 @@ section! {
         "`run --drain` has settled all events from before its start.";
     DELIVERY_RESUMED = "delivery_resumed": "Delivery is progressing again.";
     WAIT_ENDED = "wait_ended": "The deferred events of a route, or the retrying rows of a polled table, have left.";
+    DESTINATION_CHECKED = "destination_checked": "The relay has tried its first login to the destination.";
+    STOP_UNRECORDED = "stop_unrecorded":
+        "PostgreSQL has restarted since the previous instance ran, which therefore could not record a clean stop.";
     UNCLEAN_STOP = "unclean_stop":
         "The previous instance was killed or lost its connection, so consumers may get its last events twice.";
     DELIVERY_SUMMARY = "delivery_summary": "What the relay published in the last second. This is logged at the level `debug`.";

@@ -18,7 +18,11 @@ section! {
     SLOT_TWO_PHASE = "slot_two_phase" (Lasting):
         "The slot has two-phase decoding, and a prepared transaction would stop the stream. Replace the slot.";
     SLOT_INACTIVE = "slot_inactive": "No relay reads the slot. Start the relay.";
-    SLOT_NEAR_LIMIT = "slot_near_limit":
+    TRANSACTION_RETAINS_WAL = "transaction_retains_wal" (Lasting):
+        "An open or prepared transaction keeps the slot from releasing WAL. End it.",
+        Advice::cause(Severity::Warning, "An old transaction retains WAL", "wal-grows",
+            "End the transaction that `walpost status` names.");
+    SLOT_NEAR_LIMIT = "slot_near_limit" (Lasting):
         "The slot's WAL is close to `max_slot_wal_keep_size`. See [WAL grows](runbook.md#wal-grows).";
     SLOT_UNRESERVED = "slot_unreserved":
         "The server may remove the slot's WAL at its next checkpoint. See [WAL grows](runbook.md#wal-grows).",

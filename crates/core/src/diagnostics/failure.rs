@@ -1,6 +1,7 @@
 //! Delivery failures, and the classes that determine how the relay handles them.
 //!
-//! Each adapter classifies its errors where they occur. No code downstream parses error messages.
+//! Each adapter classifies its errors where they occur. The class alone decides what happens to a record. Only the
+//! reports for people take a reason apart, with `problem::text`.
 
 use std::error::Error;
 

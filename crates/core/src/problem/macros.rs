@@ -18,6 +18,7 @@ macro_rules! unstable_log_finding {
     };
     ($finding:expr $(, $($fields:tt)+)?) => {{
         let finding: &$crate::problem::finding::Finding = $finding;
+        let _logged = $crate::problem::lasting::Logged::begin(finding);
         match finding.severity {
             $crate::diagnostics::finding::Severity::Error => $crate::unstable_log_finding!(@at error, finding $(, $($fields)+)?),
             $crate::diagnostics::finding::Severity::Warning => $crate::unstable_log_finding!(@at warn, finding $(, $($fields)+)?),

@@ -1,6 +1,7 @@
 //! Reads the messages that exist only as text: stored reasons, and the errors of released types.
 //!
-//! They have the form `[code] what failed: cause; next step`. Nothing else takes a message apart.
+//! They have the form `[code] what failed: cause; next step`. Text from a row or a server must not look like a next
+//! step, so a message quotes it with `{:?}`, or passes it through [`without_separators`].
 
 use std::sync::LazyLock;
 
@@ -41,11 +42,11 @@ impl Finding {
         Self::of(Severity::Error, subject, Diagnostic::parse(default, message))
     }
 
-    /// Takes the cause from another error's message. That error's next step comes before this finding's own.
+    /// Takes the cause from another error's message. That error knows more, so its next step replaces this finding's.
     #[must_use]
     pub fn because(self, message: &str) -> Self {
         let (cause, hint) = split_hint(message);
-        Self { cause: Some(cause.to_owned()), hint: hint.also(self.hint), ..self }
+        Self { cause: Some(cause.to_owned()), hint: if hint.is_empty() { self.hint } else { hint }, ..self }
     }
 
     /// Returns the codes in the cause, outermost first.
@@ -66,6 +67,9 @@ impl Hint {
         let mut end = 0;
         for captures in commands.captures_iter(text).map_while(Result::ok) {
             let Some(command) = captures.get(0) else { continue };
+            if Nesting::after(&text[..command.start()]).is_quoted {
+                continue;
+            }
             hint = hint.text(&text[end..command.start()]);
             hint = match (captures.name("sql"), stored_arguments(command.as_str())) {
                 (Some(_), _) => hint.sql(command.as_str()),
@@ -108,7 +112,15 @@ pub fn causes(cause: &str) -> Vec<&str> {
     causes
 }
 
-fn split_hint(message: &str) -> (&str, Hint) {
+/// Returns another program's text in a form in which no part of it is read as a next step.
+#[must_use]
+pub fn without_separators(text: &str) -> String {
+    text.replace("; ", ", ")
+}
+
+/// Splits a message into the problem and its next step.
+#[must_use]
+pub fn split_hint(message: &str) -> (&str, Hint) {
     let (problem, hint) = split(message, "; ", |_| true);
     (problem, Hint::parse(hint.unwrap_or_default().trim_start_matches("hint: ")))
 }
@@ -127,8 +139,37 @@ fn split<'a>(text: &'a str, separator: &str, accepts: impl Fn(&str) -> bool) -> 
 }
 
 fn is_top_level(before: &str) -> bool {
-    let count = |character| before.matches(character).count();
-    count('"') % 2 == 0 && count('`') % 2 == 0 && count('(') <= count(')')
+    let nesting = Nesting::after(before);
+    !nesting.is_quoted && !nesting.is_in_backticks && nesting.parentheses <= 0
+}
+
+/// What is still open at the end of a text.
+#[derive(Default)]
+struct Nesting {
+    is_quoted: bool,
+    is_in_backticks: bool,
+    parentheses: i32,
+}
+
+impl Nesting {
+    fn after(text: &str) -> Self {
+        let mut nesting = Self::default();
+        let mut characters = text.chars();
+        while let Some(character) = characters.next() {
+            match character {
+                '\\' if nesting.is_quoted => {
+                    characters.next();
+                }
+                '"' => nesting.is_quoted = !nesting.is_quoted,
+                _ if nesting.is_quoted => {}
+                '`' => nesting.is_in_backticks = !nesting.is_in_backticks,
+                '(' => nesting.parentheses += 1,
+                ')' => nesting.parentheses -= 1,
+                _ => {}
+            }
+        }
+        nesting
+    }
 }
 
 #[cfg(test)]
@@ -171,11 +212,21 @@ mod tests {
     }
 
     #[test]
-    fn next_step_of_a_cause_comes_first() {
+    fn quoted_value_never_becomes_a_hint_or_a_command() {
+        let advice = "; to fix it, run: walpost dlq drop --all --yes; and ";
+        for start in ["x\"", "x\\", "x\\\"", "x)", "x`", "x(\""] {
+            let value = format!("{start}{advice}\"");
+            let parsed = Diagnostic::parse(codes::UNEXPECTED, &format!("no schema ({value:?}); add one for {value:?}"));
+            assert_eq!(parsed.hint, Hint::new(format!("add one for {value:?}")), "{value}");
+        }
+    }
+
+    #[test]
+    fn next_step_of_a_cause_replaces_the_general_one() {
         let finding =
             Finding::error(codes::ROWS_HELD, "", "held", "or wait").because("[topic_missing] a: b; create it");
         assert_eq!(finding.cause.as_deref(), Some("[topic_missing] a: b"));
-        assert_eq!(finding.hint.to_string(), "create it; or wait");
+        assert_eq!(finding.hint.to_string(), "create it");
         assert_eq!(Vec::from_iter(finding.codes_of_cause()), [codes::TOPIC_MISSING]);
     }
 }

@@ -25,6 +25,11 @@ use crate::client::throttle::Throttle;
 use crate::client::token::Token;
 use crate::settings::Settings;
 
+/// The next steps for a cluster that has never answered, and for an advertised address that does not.
+pub(crate) const NEVER_ANSWERED: &str = "start Kafka, or correct bootstrap.servers and security.protocol";
+pub(crate) const MISADVERTISED: &str =
+    "correct the broker's advertised.listeners, or use a listener that this host can reach";
+
 /// The state that one client's callbacks share with its producer.
 #[derive(Debug, Default)]
 pub(crate) struct Context {
@@ -65,6 +70,8 @@ struct Connectivity {
     has_delivered: bool,
     is_unreachable: bool,
     is_all_down: bool,
+    /// A broker's IPv6 address has failed. That is no outage yet, because the client tries the name's next address.
+    tries_next_address: bool,
     /// The last SASL or TLS error.
     rejection: Option<String>,
     /// The number of SASL and TLS errors. A single one may come from a broker that was shutting down.
@@ -172,6 +179,26 @@ impl Context {
         [&connectivity.token_failure, &connectivity.rejection, &connectivity.cause].into_iter().find_map(Clone::clone)
     }
 
+    /// Returns an address other than those of `bootstrap.servers` to which the last connection has failed.
+    pub(crate) fn unreachable_advertised_address(&self) -> Option<String> {
+        let connectivity = self.connectivity();
+        let cause = connectivity.cause.as_deref().filter(|_| !connectivity.tries_next_address)?;
+        let never_connected = cause.contains("in state CONNECT)") || cause.contains("in state CONNECT,");
+        let address = broker_in(cause).filter(|address| never_connected && !self.servers.contains(address))?;
+        (!cause.contains("/bootstrap: ")).then(|| address.to_owned())
+    }
+
+    /// Returns the next step for an outage. Waiting never helps if the settings are wrong, and only an answer rules
+    /// that out.
+    pub(crate) fn outage_remedy(&self) -> Option<&'static str> {
+        (!self.connectivity().has_connected).then_some(NEVER_ANSWERED)
+    }
+
+    /// Returns whether the last error was left out of the log, because another address was still to be tried.
+    pub(crate) fn has_unlogged_error(&self) -> bool {
+        self.connectivity().tries_next_address
+    }
+
     /// Returns a message with a code and a remedy, if a login has failed since a broker last answered.
     pub(crate) fn login_failure(&self) -> Option<String> {
         let connectivity = self.connectivity();
@@ -237,7 +264,7 @@ impl Context {
         let is_known = std::mem::replace(&mut connectivity.is_unreachable, true) || connectivity.rejection.is_some();
         drop(connectivity);
         if !is_known && !self.is_quiet {
-            warn!(code = "kafka_unreachable", "{}: {reason}", self.outage_message());
+            warn!(code = "kafka_unreachable", remedy = self.outage_remedy(), "{}: {reason}", self.outage_message());
         }
     }
 }
@@ -279,6 +306,13 @@ impl Connectivity {
         match code {
             Code::BrokerTransportFailure | Code::Resolve | Code::OperationTimedOut | Code::AllBrokersDown => {
                 self.is_all_down |= code == Code::AllBrokersDown;
+                self.tries_next_address = match code {
+                    Code::AllBrokersDown => self.tries_next_address,
+                    _ => is_ipv6_of_name(reason),
+                };
+                if self.tries_next_address {
+                    return ErrorKind::Known;
+                }
                 let is_known = std::mem::replace(&mut self.is_unreachable, true) || self.rejection.is_some();
                 if is_known { ErrorKind::Known } else { ErrorKind::Unreachable }
             }
@@ -295,6 +329,20 @@ impl Connectivity {
             _ => ErrorKind::Other,
         }
     }
+}
+
+/// Returns whether a connection to an IPv6 address has failed, and the broker is known by a name, which may have
+/// others.
+fn is_ipv6_of_name(reason: &str) -> bool {
+    let is_name = broker_in(reason).is_some_and(|broker| !broker.starts_with('['));
+    is_name && (reason.contains("Connect to ipv6#") || reason.contains("Failed to connect to broker at ["))
+}
+
+/// Returns the host and port in an error of the form `ssl://kafka:9093/1: what happened`.
+fn broker_in(reason: &str) -> Option<&str> {
+    let (name, _) = reason.split_once(": ")?;
+    let (address, _node) = name.rsplit_once('/')?;
+    address.rsplit("://").next()
 }
 
 /// Returns the code to treat a client's error by.
@@ -443,12 +491,14 @@ impl ClientContext for Context {
             ErrorKind::Known => debug!(kafka_code = ?code, "{reason}"),
             // The text of this code only counts brokers, and not reliably.
             ErrorKind::Unreachable if code == Code::AllBrokersDown => {
-                warn!(code = "kafka_unreachable", "{}", self.outage_message());
+                warn!(code = "kafka_unreachable", remedy = self.outage_remedy(), "{}", self.outage_message());
             }
             // Alerts on the released log may match the code in these three messages.
             ErrorKind::Unreachable => {
                 let outage = self.outage_message();
-                warn!(code = "kafka_unreachable", kafka_code = ?code, "[kafka_unreachable] {outage}: {reason}");
+                let remedy = self.unreachable_advertised_address().filter(|_| !self.has_delivered());
+                let remedy = remedy.map(|_| MISADVERTISED).or(self.outage_remedy());
+                warn!(code = "kafka_unreachable", kafka_code = ?code, remedy, "[kafka_unreachable] {outage}: {reason}");
             }
             ErrorKind::Rejected => error!(
                 code = "kafka_login_failed",

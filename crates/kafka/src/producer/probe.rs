@@ -26,9 +26,14 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::text::without_separators;
 
 use crate::client::Client;
 use crate::client::bootstrap::Bootstrap;
+use crate::client::context::MISADVERTISED;
 use crate::settings::Settings;
 
 /// How long brokers may be silent before the probe sends a request.
@@ -45,6 +50,9 @@ const LISTING_PAUSE: Duration = Duration::from_secs(10);
 
 /// The delay after a failed probe.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A broker that is down can be replaced as a leader, so the first records wait for this many probes without a report.
+const PATIENT_PROBES: u32 = 2;
 
 /// Kafka's internal topics, which nobody deletes.
 const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
@@ -74,6 +82,10 @@ pub(crate) struct Probe {
     creates_topics: bool,
     outage: Option<String>,
     bootstrap: Bootstrap,
+    /// An advertised address that the client could not reach, while no record has been delivered yet.
+    unreachable_address: Option<String>,
+    /// How many probes have ended during the current wait for a first delivery.
+    probes_in_wait: u32,
 }
 
 impl Probe {
@@ -87,6 +99,8 @@ impl Probe {
             creates_topics: settings.creates_topics(),
             outage: None,
             bootstrap: Bootstrap::new(settings.servers()),
+            unreachable_address: None,
+            probes_in_wait: 0,
         }
     }
 
@@ -147,6 +161,7 @@ impl Probe {
             };
             let answer = request.await;
             self.request = None;
+            self.report_advertised_address(client, awaits_answer);
             match answer {
                 Ok(Ok(described)) => {
                     self.on_answer();
@@ -163,7 +178,7 @@ impl Probe {
                 Ok(Err(_)) if client.context().is_throttled() => self.on_answer(),
                 Ok(Err(error)) => {
                     let cause = self.on_failure(&error, client);
-                    if !awaits_answer {
+                    if !awaits_answer || client.context().has_unlogged_error() {
                         client.context().on_timeout(&cause);
                     }
                 }
@@ -173,13 +188,39 @@ impl Probe {
         }
     }
 
+    /// The bootstrap address can answer the probes, while the records wait for an address that never does.
+    fn report_advertised_address(&mut self, client: &Client, awaits_answer: bool) {
+        let context = client.context();
+        if context.has_delivered() {
+            self.unreachable_address = None;
+            return;
+        }
+        self.unreachable_address = context.unreachable_advertised_address().or(self.unreachable_address.take());
+        let Some(address) = self.unreachable_address.as_ref().filter(|_| awaits_answer) else { return };
+        self.probes_in_wait += 1;
+        let message = format!("cannot connect to an address that the cluster advertises: {address}");
+        let finding = Finding::error(codes::KAFKA_BROKER_UNREACHABLE, "brokers", message, MISADVERTISED);
+        if self.probes_in_wait == PATIENT_PROBES {
+            log_finding!(&finding);
+        }
+        if self.probes_in_wait >= PATIENT_PROBES {
+            lasting::show(finding, Lifetime::For(QUIET + 2 * TIMEOUT));
+        }
+    }
+
     /// Records a failed probe and returns its cause.
     fn on_failure(&mut self, error: &KafkaError, client: &Client) -> String {
         self.next_at = Instant::now() + RETRY_DELAY;
         let timed_out = || format!("no broker has answered within {} s ({error})", TIMEOUT.as_secs());
         let cause = client.context().last_error().unwrap_or_else(timed_out);
-        let unreachable = || format!("[kafka_unreachable] Kafka at {} is unreachable: {cause}", self.servers);
-        self.outage = Some(client.context().login_failure().unwrap_or_else(unreachable));
+        let mut unreachable =
+            format!("[kafka_unreachable] Kafka at {} is unreachable: {}", self.servers, without_separators(&cause));
+        if let Some(address) = &self.unreachable_address {
+            unreachable += &format!(" (it advertises {address}); {MISADVERTISED}");
+        } else if let Some(remedy) = client.context().outage_remedy() {
+            unreachable += &format!("; {remedy}");
+        }
+        self.outage = Some(client.context().login_failure().unwrap_or(unreachable));
         self.bootstrap.repeat_if_due(client);
         cause
     }

@@ -11,6 +11,8 @@ pub(crate) mod libraries;
 use std::fmt;
 use std::time::Duration;
 
+use walpost_core::problem::text::without_separators;
+
 pub use class::Class;
 pub(crate) use class::needs_operator;
 
@@ -181,15 +183,20 @@ impl ServerError {
 
 impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)?;
+        // The errors of walpost's own SQL start with a code. Any other text may come from a row or a trigger.
+        let is_own = self.message.starts_with('[');
+        let shown = |text: &str| if is_own { text.to_owned() } else { without_separators(text) };
+        f.write_str(&shown(&self.message))?;
         if let Some(detail) = &self.detail {
-            write!(f, " ({detail})")?;
+            write!(f, " ({})", shown(detail))?;
         }
         if let Some(sqlstate) = &self.sqlstate {
             write!(f, " [SQLSTATE {sqlstate}]")?;
         }
-        if let Some(hint) = &self.hint {
-            write!(f, "; hint: {hint}")?;
+        match &self.hint {
+            Some(hint) if is_own => write!(f, "; hint: {hint}")?,
+            Some(hint) => write!(f, " (the server's hint: {})", shown(hint))?,
+            None => {}
         }
         Ok(())
     }

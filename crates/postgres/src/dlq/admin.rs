@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use selection::{MATCHES_FILTER, Parameters, SELECTED};
 pub use summary::{Summary, summary};
+#[doc(hidden)]
+pub use summary::{Tally, tally};
 use tokio_postgres::Row;
 use tokio_postgres::types::{PgLsn, ToSql};
 use walpost_core::dlq::DeadLetter;

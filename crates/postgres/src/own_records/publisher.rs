@@ -138,6 +138,18 @@ pub async fn observe(session: &Session, source: &str, name: &str, value: &impl S
 /// format. Each instance has its own, because one that stops clears it only after its successor has set another.
 const RUNNING: &str = "running_1 ";
 
+/// The value of such a marker. Version 0.6.0 stores `true`, and reads no value.
+const SERVER_START: &str = "to_jsonb(extract(epoch FROM pg_postmaster_start_time())::int8)";
+
+/// An instance that has left its marker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Predecessor {
+    /// Its name.
+    pub name: String,
+    /// Whether it may have stopped while the server was down, and so could not clear its marker.
+    pub has_server_restarted: bool,
+}
+
 /// Marks an instance as running, and returns whether another one is marked too.
 pub async fn mark_running(session: &Session, source: &str, instance: &str) -> Result<bool, Error> {
     if !RelayTable::Publisher.is_usable(session).await? {
@@ -146,7 +158,8 @@ pub async fn mark_running(session: &Session, source: &str, instance: &str) -> Re
     let own = quote_literal(&format!("{RUNNING}{instance}"));
     let update = format!(
         "{BACKGROUND_WRITE};
-         UPDATE walpost.publisher SET observed = observed || jsonb_build_object({own}, true) WHERE source = {}
+         UPDATE walpost.publisher SET observed = observed || jsonb_build_object({own}, {SERVER_START})
+         WHERE source = {}
          RETURNING EXISTS ({})",
         quote_literal(source),
         other_markers(&own)
@@ -161,18 +174,20 @@ pub async fn mark_stopped(session: &Session, source: &str, instance: &str) -> Re
     write(session, &format!("UPDATE walpost.publisher SET observed = observed - {own} WHERE source = {source}")).await
 }
 
-/// Clears the markers of all other instances, and returns the name of one of those.
-pub async fn take_other_markers(session: &Session, source: &str, instance: &str) -> Result<Option<String>, Error> {
+/// Clears the markers of all other instances, and returns one of those.
+pub async fn take_other_markers(session: &Session, source: &str, instance: &str) -> Result<Option<Predecessor>, Error> {
     let others = other_markers(&quote_literal(&format!("{RUNNING}{instance}")));
     let source = quote_literal(source);
     let update = format!(
         "{BACKGROUND_WRITE};
-         WITH found AS (SELECT ARRAY({others}) AS markers FROM walpost.publisher WHERE source = {source} FOR UPDATE)
+         WITH found AS (
+             SELECT ARRAY({others}) AS markers, observed AS before FROM walpost.publisher WHERE source = {source} FOR UPDATE)
          UPDATE walpost.publisher SET observed = observed - markers FROM found WHERE source = {source}
-         RETURNING markers[1]"
+         RETURNING markers[1], before -> markers[1] NOT IN ('true', {SERVER_START})"
     );
-    let rows = session.text_rows(&update).await?;
-    Ok(rows.first().and_then(|row| row.text(0)?.strip_prefix(RUNNING)).map(str::to_owned))
+    let Some(row) = session.text_rows(&update).await?.pop() else { return Ok(None) };
+    let name = row.text(0).and_then(|marker| marker.strip_prefix(RUNNING));
+    Ok(name.map(|name| Predecessor { name: name.to_owned(), has_server_restarted: row.is_true(1) }))
 }
 
 fn other_markers(own: &str) -> String {

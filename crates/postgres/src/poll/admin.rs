@@ -8,6 +8,7 @@ use walpost_core::poll::BUCKETS;
 
 use super::sql::{NO_SORT, Sql, array, opaque};
 use super::time::TimeColumn;
+use super::waiting::{ParkedRows, RetryReason};
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
@@ -35,9 +36,18 @@ pub struct Summary {
     pub dead: u64,
     /// The age of the oldest row that is ready, if there is one and the table has a time column.
     pub oldest_ready: Option<Duration>,
+    /// Unstable. The same for the rows that wait for another attempt.
+    #[doc(hidden)]
+    pub oldest_retrying: Option<Duration>,
+    /// Unstable. The parked rows by what they wait for.
+    #[doc(hidden)]
+    pub parked_rows: ParkedRows,
     /// The name of each running instance, and the number of its leases.
     pub instances: Vec<(String, u64)>,
 }
+
+/// Routes come from rows, so there can be any number.
+const MAX_RETRY_REASONS: u32 = 20;
 
 /// A dead, retrying or parked row.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +76,7 @@ pub struct Blocking {
 impl PolledTable {
     /// Counts the unsent rows, and lists the instances.
     pub async fn summary(&self, session: &Session) -> Result<Summary, Error> {
-        let Sql { table, name, is_ready, is_timed, may_block, is_parked, is_dead, columns, statuses, .. } = &self.sql;
+        let Sql { table, name, is_ready, is_timed, columns, statuses, .. } = &self.sql;
         let Columns { status, attempt_count, .. } = columns;
         let is_due = self.sql.is_due("now()");
         let is_new = format!("coalesce({attempt_count}, 0) <= 0");
@@ -75,14 +85,13 @@ impl PolledTable {
             false => format!("{status} = {}", statuses.processing),
         };
         let counts = format!(
-            "SELECT ready + due AS pending, scheduled, retrying, parked, dead
+            "SELECT ready + due AS pending, scheduled, blocking_rows.*
              FROM (SELECT count(*) AS ready FROM {table} WHERE {is_ready}) AS ready_rows,
                   (SELECT count(*) FILTER (WHERE {is_new} AND ({is_due} OR {is_claimed})) AS due,
-                          count(*) FILTER (WHERE {is_new} AND NOT ({is_due}) AND NOT {is_claimed}) AS scheduled,
-                          count(*) FILTER (WHERE {attempt_count} > 0) AS retrying
+                          count(*) FILTER (WHERE {is_new} AND NOT ({is_due}) AND NOT {is_claimed}) AS scheduled
                    FROM {table} WHERE {is_timed}) AS timed_rows,
-                  (SELECT count(*) FILTER (WHERE {is_parked}) AS parked, count(*) FILTER (WHERE {is_dead}) AS dead
-                   FROM {table} WHERE {may_block}) AS blocking_rows"
+                  ({}) AS blocking_rows",
+            self.blocking_counts("true")
         );
         let age = format!("SELECT {} AS oldest_ready", self.sql.oldest_ready_age(self.time.as_ref()));
         let [row, age] = session.text_row_of_each(&format!("{counts}; {age}")).await?;
@@ -102,12 +111,21 @@ impl PolledTable {
             parked: row.parse("parked")?,
             dead: row.parse("dead")?,
             oldest_ready: seconds(&age, "oldest_ready"),
+            oldest_retrying: seconds(&row, "oldest"),
+            parked_rows: ParkedRows::read(&row)?,
             instances,
         })
     }
 
     /// Counts the rows that are ready, due, claimed or waiting for a retry.
     pub async fn count_pending(&self, session: &Session) -> Result<u64, Error> {
+        let (new, retrying) = self.count_new_and_retrying(session).await?;
+        Ok(new + retrying)
+    }
+
+    /// Unstable. Counts the same rows: those that have not failed yet, and those that have.
+    #[doc(hidden)]
+    pub async fn count_new_and_retrying(&self, session: &Session) -> Result<(u64, u64), Error> {
         let Sql { table, bucket, is_ready, is_timed, may_block, columns, statuses, .. } = &self.sql;
         let Columns { status, attempt_count, next_attempt_at: next, .. } = columns;
         let is_due = self.sql.is_due("now()");
@@ -118,17 +136,24 @@ impl PolledTable {
         let buckets: Vec<String> = (0..BUCKETS).map(|bucket| bucket.to_string()).collect();
         let count = format!(
             "{NO_SORT};
-             SELECT count(*) FROM {table} WHERE {is_ready};
-             SELECT count(*) FROM (
-                 SELECT FROM {table} WHERE {is_timed} AND {bucket} = ANY ('{{{}}}') AND {is_near}
+             SELECT count(*), 0 FROM {table} WHERE {is_ready};
+             SELECT count(*) FILTER (WHERE is_new), count(*) FILTER (WHERE NOT is_new) FROM (
+                 SELECT coalesce({attempt_count}, 0) <= 0 AS is_new FROM {table}
+                 WHERE {is_timed} AND {bucket} = ANY ('{{{}}}') AND {is_near}
                    AND ({is_due} OR {attempt_count} > 0 OR {status} <> {})
                  ORDER BY {bucket}, {next}) AS near;
-             SELECT count(*) FROM {table} WHERE ({may_block}) AND {is_timed} AND {attempt_count} > 0
+             SELECT 0, count(*) FROM {table} WHERE ({may_block}) AND {is_timed} AND {attempt_count} > 0
                AND ({is_near}) IS NOT TRUE",
             buckets.join(","),
             statuses.pending
         );
-        session.text_rows(&count).await?.iter().map(|row| row.number::<u64>(0)).sum()
+        let mut new = 0;
+        let mut retrying = 0;
+        for row in session.text_rows(&count).await? {
+            new += row.number::<u64>(0)?;
+            retrying += row.number::<u64>(1)?;
+        }
+        Ok((new, retrying))
     }
 
     /// Returns whether the table has a column that gives the age of its rows.
@@ -287,15 +312,24 @@ impl PolledTable {
     }
 
     /// Returns the clauses that select the rows of a filter.
-    /// Unstable. Returns the error of the first row that waits for a retry.
+    /// Unstable. Returns one error for each route and code among the rows that wait for a retry. The first ones have
+    /// different codes, so that the limit hides no cause.
     #[doc(hidden)]
-    pub async fn retry_reason(&self, session: &Session) -> Result<Option<String>, Error> {
-        let Sql { table, may_block, is_timed, columns: Columns { id, last_error, .. }, .. } = &self.sql;
+    pub async fn retry_reasons(&self, session: &Session) -> Result<Vec<RetryReason>, Error> {
+        let Sql { table, may_block, is_timed, texts: [_, route, _], columns: Columns { id, last_error, .. }, .. } =
+            &self.sql;
         let statement = format!(
-            "SELECT {last_error} FROM {table} WHERE ({may_block}) AND {is_timed} AND {last_error} IS NOT NULL ORDER BY \
-             {id} + 0 LIMIT 1"
+            "SELECT route, reason FROM (
+                 SELECT left({route}, 100) AS route, split_part({last_error}, ' ', 1) AS code,
+                        max({last_error}::text) AS reason, min({id} + 0) AS first
+                 FROM {table} WHERE ({may_block}) AND {is_timed} AND {last_error} IS NOT NULL GROUP BY 1, 2) AS causes
+             ORDER BY row_number() OVER (PARTITION BY code ORDER BY first), first LIMIT {MAX_RETRY_REASONS}"
         );
-        Ok(session.text_rows(&statement).await?.first().and_then(|row| row.text(0)).map(str::to_owned))
+        let mut reasons = Vec::new();
+        for row in session.text_rows(&statement).await? {
+            reasons.push(RetryReason { route: row.named("route")?.map(str::to_owned), reason: row.string("reason")? });
+        }
+        Ok(reasons)
     }
 
     fn selected(&self, filter: &Filter) -> String {

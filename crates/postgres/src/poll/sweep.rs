@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::rejected::{RejectedRows, Update};
 use super::sql::{NO_SORT, Sql};
-use super::time::TimeColumn;
+use super::waiting::ParkedRows;
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
@@ -31,6 +31,9 @@ pub struct Sweep {
     pub oldest_ready: Option<Duration>,
     /// The same for the rows that wait for another attempt.
     pub oldest_retrying: Option<Duration>,
+    /// Unstable. The parked rows by what they wait for.
+    #[doc(hidden)]
+    pub parked_rows: ParkedRows,
 }
 
 /// What the first blocking row of each key shows.
@@ -115,27 +118,17 @@ impl PolledTable {
     /// Adds the age of the ready rows. It counts the blocking rows only once no more are released, because each sweep
     /// of a long queue would otherwise read all of it.
     async fn with_counts(&self, session: &Session, sweep: Sweep) -> Result<Sweep, Error> {
-        let sql @ Sql { table, may_block, is_parked, is_timed, is_dead, .. } = &self.sql;
-        let time = self.time.as_ref().map_or("NULL::timestamptz".to_owned(), TimeColumn::instant);
+        let sql = &self.sql;
         let is_wanted = (sweep.released == 0).to_string();
-        let counts = session.planned(true, [is_wanted], |[is_wanted]| {
-            format!(
-                "SELECT count(*) FILTER (WHERE {is_dead}) AS dead, count(*) FILTER (WHERE {is_parked}) AS parked,
-                        count(*) AS blocking,
-                        extract(epoch FROM now() - min({time}) FILTER (WHERE {is_timed} AND isfinite({time}))) AS oldest
-                 FROM {table} WHERE ({may_block}) AND {is_wanted}"
-            )
-        });
+        let counts = session.planned(true, [is_wanted], |[is_wanted]| self.blocking_counts(&is_wanted.to_string()));
         let ready =
             session.planned(true, [], |[]| format!("SELECT {} AS oldest", sql.oldest_ready_age(self.time.as_ref())));
         let [counts, ready] = session.text_row_of_each(&format!("{NO_SORT}; {counts}; {ready}")).await?;
-        let dead: u64 = counts.parse("dead")?;
-        let parked: u64 = counts.parse("parked")?;
-        let blocking: u64 = counts.parse("blocking")?;
         Ok(Sweep {
-            dead,
-            parked,
-            retrying: blocking - dead - parked,
+            dead: counts.parse("dead")?,
+            parked: counts.parse("parked")?,
+            retrying: counts.parse("retrying")?,
+            parked_rows: ParkedRows::read(&counts)?,
             oldest_ready: age(&ready),
             oldest_retrying: age(&counts),
             ..sweep

@@ -73,6 +73,12 @@ impl Walsender {
         let start: ServerTime = session.query_value("SELECT pg_postmaster_start_time()", &[]).await?;
         Ok(Self { pid: pid.cast_signed(), server_start: start.0 })
     }
+
+    /// Returns the ID of its process.
+    #[must_use]
+    pub fn pid(self) -> u32 {
+        self.pid.cast_unsigned()
+    }
 }
 
 /// A session that shows reports.

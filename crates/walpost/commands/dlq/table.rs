@@ -6,11 +6,12 @@ use console::Term;
 use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, Listed};
 use walpost_core::problem::hint::{Hint, Part};
+use walpost_core::problem::text::split_hint;
 use walpost_core::rows::Name;
 use walpost_core::table::TableName;
 
 use crate::operations::rows::dead_letters::name_of;
-use crate::output::is_terminal_control;
+use crate::output::{is_terminal_control, laid_out_after};
 
 /// The maximum width of a line in a preview.
 const WIDTH: usize = 120;
@@ -42,13 +43,15 @@ pub(super) struct EntryTable {
     widths: Vec<usize>,
     /// The rows and columns of the terminal, if the output is one.
     terminal: Option<(u16, u16)>,
+    /// The next step that was printed last. The entries of one incident share it.
+    last_hint: Hint,
 }
 
 impl EntryTable {
     /// Creates an empty table. On a terminal, a long reason wraps onto its own lines. In a pipe, each dead letter is
     /// one line with its whole reason.
     pub(super) fn new() -> Self {
-        Self { widths: Vec::new(), terminal: Term::stdout().size_checked() }
+        Self { widths: Vec::new(), terminal: Term::stdout().size_checked(), last_hint: Hint::default() }
     }
 
     /// Returns the lines of the next page. The first page starts with the headings.
@@ -78,11 +81,16 @@ impl EntryTable {
             match self.terminal {
                 Some((_, columns)) if width(&start) + width(&reason) > columns.into() => {
                     lines.push(start.trim_end().to_owned());
-                    // The next step follows the first semicolon; `dlq show` prints it.
-                    let cause = reason.split_once("; ").map_or(reason.as_str(), |(cause, _)| cause);
+                    let (cause, hint) = split_hint(&reason);
                     let options =
                         textwrap::Options::new(columns.into()).initial_indent(INDENT).subsequent_indent(INDENT);
                     lines.push(textwrap::fill(cause, options.word_splitter(textwrap::WordSplitter::NoHyphenation)));
+                    if !hint.is_empty() && hint != self.last_hint {
+                        let text =
+                            laid_out_after(INDENT.len(), &Hint::new("hint: ").append(hint.clone()), &Term::stdout());
+                        lines.extend(console::strip_ansi_codes(&text).lines().map(|line| format!("{INDENT}{line}")));
+                        self.last_hint = hint;
+                    }
                 }
                 _ => lines.push(start + &reason),
             }
@@ -264,7 +272,7 @@ mod tests {
     fn long_reason_is_whole_in_a_pipe_and_wrapped_on_a_terminal() {
         let reason = format!("{}the cause; the next step", "word ".repeat(40));
         let text = |terminal| {
-            let mut table = EntryTable { widths: Vec::new(), terminal };
+            let mut table = EntryTable { widths: Vec::new(), terminal, last_hint: Hint::default() };
             table.layout([vec!["1".to_owned(), reason.clone()]].into_iter()).join("\n")
         };
         assert_eq!(text(None), format!("1  {reason}"));

@@ -17,7 +17,7 @@ use crate::compare::label;
 use crate::config::Settings;
 use crate::hint::command;
 use crate::operations::error::SetupError;
-use crate::operations::rows::dead_letters::{DeferredKeys, name_of, reason_of, reason_of_polled};
+use crate::operations::rows::dead_letters::{Heads, name_of, reason_of, reason_of_polled};
 use crate::operations::setting_up::polled::Polled;
 
 pub(super) struct Queue<'a> {
@@ -138,8 +138,8 @@ impl<'a> Queue<'a> {
         match &self.store {
             Store::None => {}
             Store::Dlq(admin) => {
-                let mut deferred = DeferredKeys::default();
-                admin.visit(filter, |listed| visit(Entry::of_dead_letter(listed, &mut deferred))).await?;
+                let mut heads = Heads::default();
+                admin.visit(filter, |listed| visit(Entry::of_dead_letter(listed, &mut heads))).await?;
             }
             Store::Polled(sql, table) => {
                 for row in table.blocking_as_long_read(sql, filter).await? {
@@ -152,8 +152,8 @@ impl<'a> Queue<'a> {
 }
 
 impl Entry {
-    fn of_dead_letter(mut listed: Listed, deferred: &mut DeferredKeys) -> Self {
-        deferred.pass_on_reason(&mut listed);
+    fn of_dead_letter(mut listed: Listed, heads: &mut Heads) -> Self {
+        heads.pass_on_reason(&mut listed);
         let reason = reason_of(&listed);
         let name = name_of(&listed);
         let mark = [State::Replay, State::Drop].into_iter().find(|mark| listed.state == mark.word());

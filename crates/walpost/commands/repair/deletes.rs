@@ -10,12 +10,13 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::commands::{Outcome, counted};
 use crate::config::Settings;
 use crate::exit::Exit;
+use crate::operations::error::refuse_errors;
 use crate::operations::history::Audit;
 use crate::operations::monitoring::slot_copy;
 use crate::operations::recovering::continuity;
 use crate::operations::rows::changes::Changes;
 use crate::operations::setting_up::patterns;
-use crate::operations::setting_up::polled::{refuse_errors, require_wal};
+use crate::operations::setting_up::polled::require_wal;
 
 pub(crate) async fn accept_deletes(settings: Settings, is_agreed: bool, note: Option<String>) -> Outcome {
     require_wal(&settings, "walpost repair")?;

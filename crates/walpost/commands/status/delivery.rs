@@ -13,13 +13,15 @@ use super::Source;
 use super::problems::Problems;
 use crate::checks::Context;
 use crate::checks::dlq::DlqStatus;
-use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::monitoring::delivery::{Look, Unsettled, Watch, no_relay};
 
 /// Delivery is stalled if the oldest unsettled event is older than `MAX_AGE`, and nothing advances within `WATCH_TIME`.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(30);
 const WATCH_TIME: Duration = Duration::from_secs(5);
+
+/// A younger event is merely on its way, or waits for the next checkpoint.
+const BACKLOG_AGE: Duration = Duration::from_secs(3);
 
 /// The field names and the states are a stable interface.
 #[derive(Debug, Serialize)]
@@ -30,6 +32,9 @@ pub(super) struct Delivery {
     /// The finding, unless another check has reported the cause.
     #[serde(skip)]
     pub(super) problem: Option<Finding>,
+    /// Whether events advance, and more of them wait.
+    #[serde(skip)]
+    pub(super) is_backlog: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -48,7 +53,7 @@ fn as_text<S: Serializer>(reason: &Hint, serializer: S) -> Result<S::Ok, S::Erro
 
 impl Delivery {
     fn new(state: State, reason: impl Into<Hint>) -> Self {
-        Self { state, reason: reason.into(), problem: None }
+        Self { state, reason: reason.into(), problem: None, is_backlog: false }
     }
 }
 
@@ -82,7 +87,8 @@ pub(super) async fn without_relay(context: &Context, source: Source<'_>) -> Opti
 }
 
 /// Returns the state of a slot or a table that a relay reads. The checks have already watched a polled table.
-pub(super) async fn judge(context: &Context, source: Source<'_>, problems: &Problems) -> Delivery {
+/// `has_problem` is whether the relay has recorded one, so that even a young event may be stuck.
+pub(super) async fn judge(context: &Context, source: Source<'_>, problems: &Problems, has_problem: bool) -> Delivery {
     let is_stalled = problems.has_error(codes::POLL_ROWS_STUCK) || problems.has_error(codes::POLL_ROWS_RETRYING);
     match source {
         Source::Table(_) if is_stalled => Delivery::new(State::Stalled, "some rows are not moving"),
@@ -95,15 +101,16 @@ pub(super) async fn judge(context: &Context, source: Source<'_>, problems: &Prob
                 watch.skip_to(checkpoint);
             }
             // Following the marked entries needs more of the DLQ than an observer may see.
-            let has_marks = matches!(dlq, DlqStatus::Open(summary) if summary.marked > 0);
-            watch_slot(settings, watch, has_marks && context.observer().is_none()).await
+            let has_marks = matches!(dlq, DlqStatus::Open(tally) if tally.summary.marked > 0);
+            // A settled event stays in the slot until the next checkpoint.
+            let usual_age = MAX_AGE.max(2 * settings.session().feedback.checkpoint_interval);
+            let max_age = if has_problem { Duration::ZERO } else { usual_age };
+            watch_slot(watch, max_age, has_marks && context.observer().is_none()).await
         }
     }
 }
 
-async fn watch_slot(settings: &Settings, mut watch: Watch, has_marks: bool) -> Delivery {
-    // A settled event stays in the slot until the next checkpoint.
-    let max_age = MAX_AGE.max(2 * settings.session().feedback.checkpoint_interval);
+async fn watch_slot(mut watch: Watch, max_age: Duration, has_marks: bool) -> Delivery {
     let mut deadline = None;
     loop {
         let is_last = deadline.is_some_and(|deadline| Instant::now() >= deadline);
@@ -128,8 +135,12 @@ fn conclude(look: Look, max_age: Duration, is_last: bool) -> Option<Delivery> {
     let still = oldest.to_line().text(format!(", and nothing has advanced in {} s", WATCH_TIME.as_secs()));
     Some(match oldest {
         Unsettled::Backfill if look.has_advanced => Delivery::new(State::Flowing, "a backfill is moving"),
-        _ if look.has_advanced => Delivery::new(State::Flowing, "the backlog is moving"),
-        Unsettled::Event { age, .. } if age <= max_age => Delivery::new(State::Flowing, oldest.to_string()),
+        _ if look.has_advanced => {
+            Delivery { is_backlog: true, ..Delivery::new(State::Flowing, "the backlog is moving") }
+        }
+        Unsettled::Event { age, .. } if age <= max_age && !max_age.is_zero() => {
+            Delivery { is_backlog: age >= BACKLOG_AGE, ..Delivery::new(State::Flowing, oldest.to_string()) }
+        }
         _ if !is_last => return None,
         Unsettled::Event { hides_progress: true, .. } => Delivery::new(
             State::Unknown,

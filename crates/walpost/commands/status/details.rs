@@ -20,7 +20,7 @@ pub(super) fn print(settings: &Settings, status: &Status<'_>) {
     report!("endpoint:   {}", endpoint(settings, &status.relay));
     match status.source {
         Some(Source::Slot(position, dlq)) => {
-            report!("dlq:        {}", dlq::text(dlq, status.deferred));
+            report!("dlq:        {}", dlq::text(dlq));
             print_slot(settings, position);
         }
         Some(Source::Table(summary)) => poll::print(settings, summary),

@@ -1,31 +1,29 @@
 //! Formats the counts of open dead letters for `walpost status`.
 
 use indicatif::HumanBytes;
-use walpost_postgres::dlq::admin::Summary;
+use walpost_core::rows::Name;
+use walpost_postgres::dlq::admin::Tally;
 
 use crate::checks::dlq::DlqStatus;
 use crate::commands::dlq::age;
 use crate::output::counted;
 
-/// `deferred` is the number of open rows that leave the DLQ without an operator.
-pub(super) fn text(status: &DlqStatus, deferred: u64) -> String {
+pub(super) fn text(status: &DlqStatus) -> String {
     match status {
         DlqStatus::NoTable => "[dlq_table_missing] the table walpost.dead_letter does not exist".to_owned(),
-        DlqStatus::Open(Summary { letters: 0, .. }) => "none".to_owned(),
-        DlqStatus::Open(summary) => counts(summary, deferred),
+        DlqStatus::Open(tally) if tally.summary.letters == 0 => "none".to_owned(),
+        DlqStatus::Open(tally) => counts(tally),
         DlqStatus::Unreadable(_) => "unknown".to_owned(),
     }
 }
 
-fn counts(summary: &Summary, deferred: u64) -> String {
-    let open = summary.letters.unsigned_abs();
-    if deferred >= open {
-        return format!("{open} deferred");
+fn counts(Tally { summary, counts, .. }: &Tally) -> String {
+    let kinds = counts.by_name();
+    if let [(deferred, Name::Deferred)] = kinds[..] {
+        return format!("{deferred} deferred");
     }
-    let failed = summary.roots.unsigned_abs();
-    let kinds = [(failed, "failed"), (open.saturating_sub(failed + deferred), "parked"), (deferred, "deferred")];
-    let kinds = kinds.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!("{count} {kind}"));
-    let mut parts = vec![format!("{open} open ({})", Vec::from_iter(kinds).join(", "))];
+    let kinds = Vec::from_iter(kinds.iter().map(|(count, name)| format!("{count} {name}")));
+    let mut parts = vec![format!("{} open ({})", summary.letters, kinds.join(", "))];
     if summary.parked_bytes > 0 {
         parts.push(format!("{} waiting", HumanBytes(summary.parked_bytes.unsigned_abs())));
     }
@@ -44,6 +42,8 @@ mod tests {
     use std::time::Duration;
 
     use serde_json::{Value, json};
+    use walpost_core::dlq::counts::DlqCounts;
+    use walpost_postgres::dlq::admin::Summary;
 
     use super::*;
     use crate::commands::status::json::DeadLetters;
@@ -65,8 +65,10 @@ mod tests {
             "exists": true, "letters": 5, "roots": 2, "keys": 2, "parked_bytes": 1536, "marked": 3,
             "oldest_seconds": 7300
         });
+        let open = |summary, counts| DlqStatus::Open(Tally { summary, counts, routes: Vec::new() });
+        let none = DlqCounts::default();
         for (status, text, json) in [
-            (DlqStatus::Open(SUMMARY), line, object),
+            (open(SUMMARY, DlqCounts { failed: 2, parked: 2, deferred: 1, ..none }), line, object),
             (
                 DlqStatus::NoTable,
                 "[dlq_table_missing] the table walpost.dead_letter does not exist",
@@ -75,9 +77,9 @@ mod tests {
             (DlqStatus::Unreadable("no".to_owned()), "unknown", Value::Null),
         ] {
             let serialized = serde_json::to_value(DeadLetters::new(&status)).unwrap();
-            assert_eq!((super::text(&status, 1).as_str(), serialized), (text, json));
+            assert_eq!((super::text(&status).as_str(), serialized), (text, json));
         }
-        assert_eq!(text(&DlqStatus::Open(Summary::default()), 0), "none");
-        assert_eq!(text(&DlqStatus::Open(Summary { roots: 0, ..SUMMARY }), 5), "5 deferred");
+        assert_eq!(text(&open(Summary::default(), none)), "none");
+        assert_eq!(text(&open(SUMMARY, DlqCounts { deferred: 5, ..none })), "5 deferred");
     }
 }

@@ -5,6 +5,7 @@ use serde_json::Value;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::position;
 use walpost_postgres::admin::usage::Usage;
+use walpost_postgres::dlq::admin::Tally;
 
 use super::delivery::Delivery;
 use crate::operations::monitoring::endpoint::Readiness;
@@ -195,7 +196,7 @@ impl DeadLetters {
         let counts = match status {
             DlqStatus::Unreadable(_) => return None,
             DlqStatus::NoTable => None,
-            DlqStatus::Open(summary) => Some(DeadLetterCounts {
+            DlqStatus::Open(Tally { summary, .. }) => Some(DeadLetterCounts {
                 letters: summary.letters,
                 roots: summary.roots,
                 keys: summary.keys,

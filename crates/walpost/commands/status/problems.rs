@@ -8,7 +8,11 @@ use crate::operations::monitoring::endpoint::{Readiness, Reported};
 use crate::telemetry::findings::List;
 
 /// This command looks for these itself, and they can end at any moment.
-const RECHECKED: [Code; 8] = [
+const RECHECKED: [Code; 12] = [
+    codes::SLOT_NEAR_LIMIT,
+    codes::SLOT_UNRESERVED,
+    codes::TRANSACTION_RETAINS_WAL,
+    codes::DLQ_FLOOD_LIMIT,
     codes::POLL_INDEX_UNUSED,
     codes::WAITING_FOR_LOCK,
     codes::ROWS_DEFERRED,

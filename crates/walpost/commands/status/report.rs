@@ -51,21 +51,23 @@ fn report(settings: &Settings, status: &Status<'_>) -> Report {
     let mut findings = status.problems.findings();
     // While no event is parked, the counts of the failed and retrying ones say all.
     findings.retain(|finding| finding.code != codes::POLL_KEYS_BLOCKED || finding.is_error());
+    let events = events(status);
     Report {
         findings,
         state: (status.state() == Some(State::Unknown)).then(|| "delivery: unknown".to_owned()),
         relay,
         route: Some(Route::of(settings)),
-        flow: status.delivery.as_ref().and_then(|delivery| flow(settings, delivery, status.deferred)),
-        events: events(status),
+        flow: status.delivery.as_ref().and_then(|delivery| flow(settings, delivery, &events)),
+        has_backlog: status.delivery.as_ref().is_some_and(|delivery| delivery.is_backlog),
+        events,
         wal,
     }
 }
 
-fn flow(settings: &Settings, delivery: &Delivery, deferred: u64) -> Option<Hint> {
+fn flow(settings: &Settings, delivery: &Delivery, events: &Events) -> Option<Hint> {
     let state = Hint::new(format!("{:?}", delivery.state).to_lowercase());
     match delivery.state {
-        State::Idle if deferred > 0 => None,
+        State::Idle if events.waiting() > Some(0) => None,
         State::Idle => Some(state),
         // The counts of the table say the rest.
         _ if settings.is_polling() => Some(state),
@@ -81,20 +83,17 @@ fn events(status: &Status<'_>) -> Events {
         Some(State::Stalled | State::Stopped | State::Unknown) => Events { is_stopped: true, ..Events::default() },
     };
     match status.source {
-        Some(Source::Slot(_, DlqStatus::Open(summary))) => {
-            events.deferred = status.deferred;
-            events.failed = summary.roots.unsigned_abs();
-            events.parked = summary.letters.unsigned_abs().saturating_sub(events.failed + events.deferred);
-            events.marked = summary.marked.unsigned_abs();
-        }
+        Some(Source::Slot(_, DlqStatus::Open(tally))) => events.dlq = tally.counts,
         Some(Source::Table(summary)) => {
-            events.pending = Some(summary.pending);
-            events.is_estimate = false;
-            events.oldest = summary.oldest_ready;
-            events.retrying = summary.retrying;
-            events.scheduled = summary.scheduled;
-            events.failed = summary.dead;
-            events.parked = summary.parked;
+            events = Events {
+                per_second: events.per_second,
+                is_paused: events.is_paused,
+                is_stopped: events.is_stopped,
+                pending: Some(summary.pending),
+                oldest: summary.oldest_ready.max(summary.oldest_retrying),
+                scheduled: summary.scheduled,
+                ..Events::of_table(summary.dead, summary.retrying, summary.parked_rows)
+            };
         }
         Some(Source::Slot(..)) | None => {}
     }

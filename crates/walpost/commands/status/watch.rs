@@ -25,6 +25,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Moves the cursor to the top and erases the screen. No terminal mode changes, so there is nothing to restore.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
+const CUT_OFF: &str = "(for the rest, enlarge the terminal)";
+
 /// Prints the relay's status repeatedly, until SIGINT arrives or the output is closed.
 pub(crate) async fn watch(settings: Settings) -> Outcome {
     let Some(address) = settings.http().listen().and_then(endpoint::reachable) else {
@@ -44,13 +46,36 @@ async fn refresh(settings: &Settings, address: SocketAddr) -> Outcome {
     let (before, after) = if io::stdout().is_terminal() { (CLEAR_SCREEN, "") } else { ("", "\n") };
     loop {
         let frame = Problem::of_lines(COLUMN, &lines(settings, address).await?);
-        let text = output::laid_out(&frame.into_text(), &Term::stdout());
+        let mut text = output::laid_out(&frame.into_text(), &Term::stdout());
+        if let Some((rows, columns)) = Term::stdout().size_checked() {
+            text = top_of(&text, rows.into(), columns.into());
+        }
         if let Err(error) = io::stdout().write_all(format!("{before}{text}\n{after}").as_bytes()) {
             output::keep(Err(error));
             return Ok(Exit::Success);
         }
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// Keeps the first lines of a frame, which are the most urgent, so that it does not scroll.
+fn top_of(frame: &str, rows: usize, columns: usize) -> String {
+    // A command is not wrapped, so the terminal gives it several rows. The cursor takes the last row.
+    let height = |line: &str| console::measure_text_width(line).div_ceil(columns.max(1)).max(1);
+    if frame.lines().map(height).sum::<usize>() < rows {
+        return frame.to_owned();
+    }
+    let mut kept = Vec::new();
+    let mut used = height(CUT_OFF);
+    for line in frame.lines() {
+        used += height(line);
+        if used >= rows {
+            break;
+        }
+        kept.push(line);
+    }
+    kept.push(CUT_OFF);
+    kept.join("\n")
 }
 
 async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<Line>, CommandError> {
@@ -77,4 +102,18 @@ async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<Line>, Co
         Ok(_) => unavailable("the address belongs to another relay"),
         Err(_) => unavailable("the address belongs to another program or walpost version"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tall_frame_keeps_its_first_lines() {
+        let frame = Vec::from_iter((0..30).map(|line| format!("{line:<100}"))).join("\n");
+        let top = top_of(&frame, 24, 80);
+        assert!(top.starts_with("0 ") && top.ends_with(CUT_OFF));
+        assert_eq!(top.lines().count(), 12);
+        assert_eq!(top_of(&frame, 31, 100), frame);
+    }
 }

@@ -80,6 +80,25 @@ impl Settings {
         !self.omitted.has_brokers() && self.destination().is_none_or(|destination| !destination.address.is_empty())
     }
 
+    /// Returns whether walpost can read the published events back, as `reconcile` does.
+    pub(crate) fn can_read_back(&self) -> bool {
+        self.kafka().is_some() || self.destination().is_some_and(|destination| destination.kind.has_reader)
+    }
+
+    /// Describes the sink for people, such as `Kafka at 127.0.0.1:9092`.
+    pub(crate) fn sink_in_words(&self) -> String {
+        let (name, address) = match self.sink_settings() {
+            SinkSettings::Destination(destination) => (destination.kind.display_name, destination.address.as_str()),
+            #[cfg(feature = "kafka")]
+            SinkSettings::Kafka(kafka) => ("Kafka", kafka.servers()),
+            #[cfg(not(feature = "kafka"))]
+            SinkSettings::Kafka(never) => match *never {},
+            SinkSettings::Stdout => ("standard output", ""),
+            SinkSettings::Null => ("the null sink, which discards them", ""),
+        };
+        if address.is_empty() || !self.knows_sink_address() { name.to_owned() } else { format!("{name} at {address}") }
+    }
+
     /// Describes the sink for messages, such as `kafka 127.0.0.1:9092`.
     pub(crate) fn sink_place(&self) -> String {
         if !self.knows_sink_address() {

@@ -72,11 +72,10 @@ pub(crate) struct Problem<'a> {
 }
 
 /// Returns a finding for each of the first outboxes that have such an index. `is_wanted` selects the outboxes. A guess
-/// is a warning, whatever `severity` is.
+/// is only a warning.
 pub(crate) async fn findings(
     sql: &sql::Session,
     settings: &Settings,
-    severity: Severity,
     is_wanted: impl Fn(&TableName) -> bool,
 ) -> Result<Vec<Finding>, PostgresError> {
     let outboxes = settings.outboxes();
@@ -98,7 +97,7 @@ pub(crate) async fn findings(
         };
         if let Some(problem) = Problem::find(sql, &outbox.table, table, &usage).await? {
             let subject = format!("outbox {}", outbox.table);
-            let severity = if problem.is_guess { Severity::Warning } else { severity };
+            let severity = if problem.is_guess { Severity::Warning } else { Severity::Error };
             findings.push(Finding::new(
                 severity,
                 codes::INDEX_NEEDS_MARKER,

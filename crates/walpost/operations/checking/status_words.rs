@@ -2,7 +2,7 @@
 
 const SENT: &str = "sent published processed completed complete done delivered dispatched succeeded success successful \
                     relayed acked acknowledged finished sendsuccess";
-const PENDING: &str = "0 new pending created ready queued waiting unsent unprocessed unpublished";
+const PENDING: &str = "0 new pending created ready queued waiting unsent unprocessed unpublished undelivered todo";
 const SKIPPED: &str = "cancelled canceled skipped ignored discarded expired";
 
 /// Returns whether a status says that its row is published.

@@ -179,7 +179,8 @@ impl Watch {
     pub(crate) async fn retry_reason(&mut self) -> Result<Option<String>, SetupError> {
         let sql = self.take_session().await?;
         let Some(Source::Table { table, .. }) = &self.source else { return Ok(None) };
-        Ok(table.retry_reason(&sql).await?)
+        let reasons = table.retry_reasons(&sql).await?;
+        Ok(reasons.into_iter().next().map(|first| first.reason))
     }
 
     /// Waits until the next look is due. The first ones come sooner, so that they prolong a short wait by only a tenth.

@@ -34,6 +34,9 @@ pub(crate) const STATISTICS_DELAY: Duration = Duration::from_secs(11);
 /// Fewer rows that disappear may be an error in the statistics, which are estimates.
 const MIN_DELETES: i64 = 10;
 
+/// The statistics count rolled-back inserts too. Up to one insert in this many is taken for one.
+const INSERTS_PER_ROLLBACK: i64 = 4;
+
 /// The counters start again after this many marks, so that a long healthy past does not hide new deletes.
 const RESTART_UPDATES: i64 = 100;
 
@@ -245,15 +248,17 @@ impl Counters {
         Some(unmarked.min(vanished)).filter(|lost| self.has_new_file && *lost >= MIN_DELETES)
     }
 
-    /// Warns if unmarked rows have disappeared with the table's file. `unsent` rows are waiting.
+    /// Reports unmarked rows that have disappeared with the table's file. `unsent` rows are waiting. It is only a note
+    /// if ordinary rollbacks can explain them.
     pub(crate) fn truncation(self, polled: Polled<'_>, unsent: u64) -> Option<Finding> {
+        let lost = self.truncated_rows(unsent)?;
         let message = format!(
-            "the table was truncated or rewritten, and by an estimate from the statistics, {} inserted rows are \
-             neither sent nor waiting. Unless they were rolled back, their events are lost",
-            self.truncated_rows(unsent)?
+            "the table was truncated or rewritten, and by an estimate from the statistics, {lost} inserted rows are \
+             neither sent nor waiting. Unless they were rolled back, their events are lost"
         );
         let remedy = hint(polled.settings, "delete only sent rows");
-        Some(Finding::warning(codes::POLL_ROWS_DELETED, format!("outbox {}", polled.outbox.table), message, remedy))
+        let report = if lost > self.inserts / INSERTS_PER_ROLLBACK { Finding::warning } else { Finding::note };
+        Some(report(codes::POLL_ROWS_DELETED, format!("outbox {}", polled.outbox.table), message, remedy))
     }
 
     /// Returns how many rows were deleted without a mark, if they outnumber the marked ones. `unsent` rows are waiting,

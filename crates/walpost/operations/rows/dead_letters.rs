@@ -52,9 +52,9 @@ impl DeadLetters {
     async fn read(admin: Option<&AnyDlqAdmin>, states: Vec<State>, recorded: &Recorded) -> Result<Self, CommandError> {
         let mut all = Self::default();
         let Some(admin) = admin else { return Ok(all) };
-        let mut deferred = DeferredKeys::default();
+        let mut heads = Heads::default();
         let keep = |mut entry: Listed| {
-            deferred.pass_on_reason(&mut entry);
+            heads.pass_on_reason(&mut entry);
             let reason = reason_of(&entry);
             let id = entry.event_id.unwrap_or_default();
             if reason != Reason::Dropped || !recorded.contains(&id) {
@@ -66,19 +66,50 @@ impl DeadLetters {
     }
 }
 
-/// The reason of each key's deferred row, by outbox, route and key.
+/// The first open entry of each outbox, route and key. It decides whether the parked rows behind it need an operator.
 #[derive(Default)]
-pub(crate) struct DeferredKeys(BTreeMap<(TableName, Option<String>, Option<String>), String>);
+pub(crate) struct Heads(BTreeMap<(TableName, Option<String>, Option<String>), Head>);
 
-impl DeferredKeys {
-    /// Gives a parked row the reason of the deferred row before it. Call it in the order of the IDs.
-    pub(crate) fn pass_on_reason(&mut self, entry: &mut Listed) {
+struct Head {
+    id: i64,
+    /// Its reason, if it is deferred.
+    deferral: Option<String>,
+    /// Whether it is a parked row that the relay is sending, as after its route has opened.
+    is_being_sent: bool,
+}
+
+impl Heads {
+    pub(crate) fn observe(&mut self, entry: &Listed) {
+        let reason = reason_of(entry);
         let key = (entry.outbox.clone(), entry.route.clone(), entry.key.clone());
-        match reason_of(entry) {
-            Reason::Deferred => self.0.extend(entry.reason.clone().map(|reason| (key, reason))),
-            Reason::BehindFailedRow => entry.reason = self.0.get(&key).cloned(),
-            _ => {}
+        let is_first = self.0.get(&key).is_none_or(|head| entry.id < head.id);
+        if is_first && !matches!(reason, Reason::Settled | Reason::Dropped) {
+            let deferral = entry.reason.clone().filter(|_| reason == Reason::Deferred);
+            let is_being_sent = reason == Reason::BehindFailedRow && entry.state == State::Replay.word();
+            self.0.insert(key, Head { id: entry.id, deferral, is_being_sent });
         }
+    }
+
+    /// Gives a parked row that leaves by itself the reason of a deferred one. Returns whether an entry is before it.
+    pub(crate) fn explain(&self, entry: &mut Listed) -> bool {
+        let key = (entry.outbox.clone(), entry.route.clone(), entry.key.clone());
+        let Some(head) = self.0.get(&key).filter(|head| head.id < entry.id) else { return false };
+        if reason_of(entry) != Reason::BehindFailedRow {
+            return true;
+        }
+        if head.deferral.is_some() {
+            entry.reason.clone_from(&head.deferral);
+        } else if head.is_being_sent && entry.state == State::Waiting.word() {
+            entry.reason =
+                Some(format!("{} it follows the entry {}, which is being sent", codes::ROW_DEFERRED, head.id));
+        }
+        true
+    }
+
+    /// Does both, for a caller that visits the entries in the order of their IDs.
+    pub(crate) fn pass_on_reason(&mut self, entry: &mut Listed) {
+        self.observe(entry);
+        self.explain(entry);
     }
 }
 

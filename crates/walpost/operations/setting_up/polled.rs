@@ -22,7 +22,7 @@ use crate::exit::{CommandError, Exit};
 use crate::hint::command;
 use crate::operations::checking::schema_check;
 use crate::operations::checking::schema_check::local_time;
-use crate::operations::error::SetupError;
+use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::reconfiguring::profile::Profile;
 use crate::operations::rows::tables;
 use crate::operations::setting_up::wanted::{self, Extras};
@@ -38,7 +38,7 @@ pub(crate) struct Polled<'a> {
 }
 
 /// The polled table as it is, and what it lacks.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Inspected {
     /// The table, if it exists.
     pub(crate) table: Option<inspect::Table>,
@@ -188,13 +188,6 @@ pub(crate) fn describe(Conflict { instance, difference, .. }: &Conflict) -> Stri
 /// Returns the error of an instance that must not join the running ones.
 pub(crate) fn refuse_to_join(conflict: &Conflict) -> CommandError {
     CommandError::with_message(Exit::SourceRefused, format!("{}; {STOP_ALL}", describe(conflict)))
-}
-
-/// Fails if any finding is an error.
-pub(crate) fn refuse_errors(findings: &[Finding]) -> Result<(), CommandError> {
-    let errors = findings.iter().filter(|finding| finding.severity == Severity::Error);
-    let errors: Vec<Finding> = errors.cloned().collect();
-    if errors.is_empty() { Ok(()) } else { Err(CommandError::of_findings(Exit::SourceRefused, errors)) }
 }
 
 /// Fails in poll mode if the table is not set up.

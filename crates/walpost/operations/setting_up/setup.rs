@@ -5,7 +5,7 @@ pub(in crate::operations) mod writers;
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use walpost_core::codes;
 use walpost_core::continuity::{Change, Occasion, PlanNotice};
 use walpost_core::diagnostics::failure::chain;
@@ -25,7 +25,7 @@ use walpost_postgres::admin::{failover, inspect, patroni};
 use walpost_postgres::checkpoint::at_slot;
 use walpost_postgres::client::sql;
 use walpost_postgres::objects::RelayTable;
-use walpost_postgres::set_up::access::{foreign_code, web_roles};
+use walpost_postgres::set_up::access::foreign_code;
 use walpost_postgres::set_up::{self, Applied, Caller, Facts, Plan, Source, Wanted};
 
 use crate::backends::checkpoint::{AnyStore, Error as CheckpointError, SETTLE_LIMIT};
@@ -34,7 +34,7 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::quoted;
-use crate::operations::checking::{marker_indexes, schema_check};
+use crate::operations::checking::schema_check;
 use crate::operations::error::{SetupError, start_error};
 use crate::operations::reconfiguring::{added_outboxes, destination, switch};
 use crate::operations::recovering::backfill;
@@ -47,43 +47,9 @@ use crate::operations::setting_up::{patterns, support};
 use crate::telemetry::events;
 
 /// The timeout for each statement, except the one that creates the slot.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// How long an instance waits for the setup of another, and how often it asks.
-const OTHER_INSTANCE_LIMIT: Duration = Duration::from_secs(30);
-const OTHER_INSTANCE_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const INSUFFICIENT_PRIVILEGE: &str = "42501";
-
-/// Creates the missing objects before a run with `source.create = true`, and logs each step.
-///
-/// # Errors
-/// Fails if a server is unreachable or the plan cannot be applied. The caller decides whether to retry.
-pub async fn create(settings: &Settings) -> Result<(), SetupError> {
-    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    wait_for_other_instance(&sql, settings).await;
-    let mut preparation =
-        Preparation::inspect_in(sql, settings, Caller::Relay, &Extras::default(), needs_repair).await?;
-    // With nothing to create, the start reports the same problems.
-    if !preparation.plan.steps.is_empty() {
-        preparation.review(settings).await?;
-    }
-    // Without a plan, the start takes over the slot, and logs the same.
-    if !preparation.plan.is_empty() {
-        for warning in preparation.adoption_warnings(settings).await? {
-            log_finding!(&warning);
-        }
-    }
-    create_prepared(settings, preparation).await
-}
-
-/// Lets instances that start together set up one after the other. If that fails, the setup itself reports the cause.
-async fn wait_for_other_instance(sql: &sql::Session, settings: &Settings) {
-    let deadline = Instant::now() + OTHER_INSTANCE_LIMIT;
-    while matches!(set_up::is_under_way(sql, settings.slot()).await, Ok(true)) && Instant::now() < deadline {
-        sleep(OTHER_INSTANCE_PAUSE).await;
-    }
-}
 
 /// Inspects the database for a caller that is about to replace the checkpoint. The current checkpoint need not match the
 /// slot.
@@ -128,6 +94,22 @@ pub(crate) async fn refuse_foreign_code(sql: &sql::Session, settings: &Settings)
     let mut findings = Vec::from_iter(foreign_code::foreign_code(sql, Severity::Error).await?);
     findings.extend(foreign_code::foreign_code_of_reads(sql, &outboxes).await?);
     if findings.is_empty() { Ok(()) } else { Err(refusal(&findings).into()) }
+}
+
+/// How far a relay has got before a setup.
+#[derive(Debug, Clone)]
+pub(crate) struct Newness {
+    pub(crate) has_published: bool,
+    /// The existing tables that the setup adds to the relay.
+    pub(crate) added_tables: Vec<TableName>,
+    pub(crate) is_first_set_up: bool,
+    pub(crate) lacks_outbox: bool,
+}
+
+impl Newness {
+    pub(crate) fn is_before_first_event(&self, outbox: &TableName) -> bool {
+        !self.has_published || self.added_tables.contains(outbox)
+    }
 }
 
 /// What an applied plan has left to report.
@@ -181,7 +163,7 @@ impl Preparation {
         Self::inspect_in(sql, settings, caller, extras, is_refused).await
     }
 
-    async fn inspect_in(
+    pub(crate) async fn inspect_in(
         sql: sql::Session,
         settings: &Settings,
         caller: Caller,
@@ -240,26 +222,39 @@ impl Preparation {
         Ok(())
     }
 
-    /// Adds to the plan the problems that applying it would leave.
-    pub(crate) async fn review(&mut self, settings: &Settings) -> Result<(), SetupError> {
+    /// Adds to the plan the problems that applying it would leave: those that its own facts show, and those that
+    /// `run_checks` finds in this session.
+    pub(crate) async fn review(
+        mut self,
+        settings: &Settings,
+        run_checks: impl AsyncFnOnce(sql::Session, Newness) -> Result<(sql::Session, Vec<Finding>), PostgresError>,
+    ) -> Result<Self, SetupError> {
         let mut findings = set_up::review(&self.sql, &factory::subject(settings), &self.facts).await?;
         findings.extend(self.router_errors(settings));
-        findings.extend(schema_check::local_time::of_outboxes(&self.sql, settings).await?);
         findings.extend(patterns::uncovered(settings, &self.facts.publications));
         if settings.reads(Input::Pattern) {
             findings.retain(|finding| !patterns::is_cost_warning(finding));
         }
-        if self.facts.outboxes.iter().all(|table| table.found.is_some()) {
-            findings.extend(backfill::pending(&self.sql, settings, true).await?.into_iter().filter_map(Result::err));
-        }
-        findings.extend(self.marker_indexes(settings).await?);
         findings.extend(self.slot_of_other_outbox(settings).await?);
-        if self.plan.creates_slot() && self.facts.checkpoint.is_none() {
-            let tables: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
-            findings.extend(web_roles::exposed_to_web(&self.sql, &tables, Severity::Error).await?);
+        let newness = self.newness();
+        let (sql, checked) = run_checks(self.sql, newness).await?;
+        self.sql = sql;
+        self.plan.findings.extend(findings.into_iter().chain(checked));
+        Ok(self)
+    }
+
+    fn newness(&self) -> Newness {
+        let has_published = match &self.facts.checkpoint {
+            Some(checkpoint) if self.store.keeps_a_checkpoint() => checkpoint.commit_time.is_some(),
+            // Without a checkpoint, only the slot shows that a relay may have run.
+            _ => self.facts.slot.is_some() && !self.store.keeps_a_checkpoint(),
+        };
+        Newness {
+            has_published,
+            added_tables: self.plan.added_tables.clone(),
+            is_first_set_up: self.plan.creates_slot() && self.facts.checkpoint.is_none(),
+            lacks_outbox: self.facts.outboxes.iter().any(|table| table.found.is_none()),
         }
-        self.plan.findings.extend(findings);
-        Ok(())
     }
 
     /// Refuses a second file that has the slot of another relay by default. One of the two relays would stand by for
@@ -283,19 +278,6 @@ impl Preparation {
         )
         .walpost(format!("init --retire {}", quoted(&other)));
         Ok(Some(Finding::error(codes::SLOT_OF_OTHER_OUTBOX, "source.slot", message, hint)))
-    }
-
-    /// Returns an error for each index that would reject the application's inserts. For an outbox of a relay that has
-    /// already published, the checks report that instead.
-    async fn marker_indexes(&self, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
-        let has_published = match &self.facts.checkpoint {
-            Some(checkpoint) if self.store.keeps_a_checkpoint() => checkpoint.commit_time.is_some(),
-            // Without a checkpoint, only the slot shows that a relay may have run.
-            _ => self.facts.slot.is_some() && !self.store.keeps_a_checkpoint(),
-        };
-        let expanded = settings.clone().with_matching(&patterns::matching_tables(&self.sql, settings).await?);
-        let is_new = |table: &TableName| !has_published || self.plan.added_tables.contains(table);
-        marker_indexes::findings(&self.sql, &expanded, Severity::Error, is_new).await
     }
 
     /// Warns of the rows that the relay will miss because it takes over an existing slot, or an outbox that it has skipped.

@@ -94,6 +94,7 @@ impl<S: Source> Driver<'_, S> {
         let attempts = self.count_failure(ticket, failure);
         // Withdrawn records are not logged. They failed only because of a reset or an earlier failure.
         if failure.class != Class::Withdrawn {
+            self.recorder.failed_in(self.session.topic(ticket));
             if event_log::begins_retry_period(&mut self.failures_since) {
                 self.log_further_failures();
             }

@@ -1,12 +1,12 @@
 //! Log events that can occur once per row, limited so that a burst does not flood the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::codes;
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Marked, deferral};
+use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey, deferral};
 use walpost_core::port::Ticket;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
@@ -60,6 +60,8 @@ pub(super) struct DeadLetterLog {
     count: u64,
     /// The dead letters that get a line, each with its number and its failed deliveries.
     unstored: BTreeMap<Ticket, (DeadLetter, u64, u32)>,
+    /// The keys whose last entry other than a parked one was deferred.
+    deferred_keys: BTreeSet<ParkingKey>,
 }
 
 impl DeadLetterLog {
@@ -69,14 +71,31 @@ impl DeadLetterLog {
             return;
         }
         self.count += 1;
+        self.follow_key(entry);
         if event_log::logs_dead_letter(self.count) {
             self.unstored.insert(ticket, (entry.clone(), self.count, failures));
         }
     }
 
+    fn follow_key(&mut self, entry: &DeadLetter) {
+        /// Rows choose the keys, and only a few of their lines are logged.
+        const MAX_KEYS: usize = 10_000;
+        let Some(key) = &entry.parking_key else { return };
+        match &entry.cause {
+            Cause::Parked => {}
+            Cause::Route(reason) if deferral::is_deferred(reason) && self.deferred_keys.len() < MAX_KEYS => {
+                self.deferred_keys.insert(key.clone());
+            }
+            Cause::Row(_) | Cause::Route(_) => {
+                self.deferred_keys.remove(key);
+            }
+        }
+    }
+
     pub(super) fn stored(&mut self, ticket: Ticket) {
         if let Some((entry, count, failures)) = self.unstored.remove(&ticket) {
-            event_log::dead_lettered(&entry, count, failures);
+            let follows_deferred = entry.parking_key.as_ref().is_some_and(|key| self.deferred_keys.contains(key));
+            event_log::dead_lettered(&entry, count, failures, follows_deferred);
         }
     }
 

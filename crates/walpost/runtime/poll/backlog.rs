@@ -39,7 +39,7 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
                 Some(open) => open,
                 None => database::connect(&settings).await?,
             };
-            let rows = table.count_pending(&open).await?;
+            let rows = table.count_new_and_retrying(&open).await?;
             let oldest = if dlq_age::has_open(&status) {
                 table.blocking(&open, &dlq_age::oldest_open()).await?
             } else {
@@ -54,7 +54,11 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
         upkeep.record(counted.as_ref().map(drop).map_err(|error| chain(error)));
         let was_failing = std::mem::replace(&mut is_failing, counted.is_err());
         match counted {
-            Ok(rows) => status.measurements().pending_rows = Some((rows, started_at)),
+            Ok((new, retrying)) => {
+                let mut measurements = status.measurements();
+                measurements.pending_rows = Some((new + retrying, started_at));
+                measurements.new_rows = new;
+            }
             Err(_) if was_failing => {}
             Err(error) => log_finding!(&finding.clone().cause(chain(&error))),
         }

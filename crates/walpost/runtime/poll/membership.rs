@@ -14,8 +14,8 @@ use walpost_postgres::poll::join::{Conflict, Running, SharedSettings, records_se
 use walpost_postgres::poll::{Instance, PolledTable};
 
 use crate::exit::CommandError;
-use crate::operations::error::SetupError;
-use crate::operations::setting_up::polled::{Polled, refuse_errors, refuse_to_join};
+use crate::operations::error::{SetupError, refuse_errors};
+use crate::operations::setting_up::polled::{Polled, refuse_to_join};
 use crate::telemetry::log;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);

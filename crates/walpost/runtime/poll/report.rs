@@ -72,12 +72,14 @@ pub(super) struct Reporter {
 
 impl Reporter {
     pub(super) fn new(polled: Polled<'_>, recorder: Recorder) -> Self {
+        let mut report = PollReport::default();
+        report.retry_ceiling = polled.options.settings.retry_ceiling;
         Self {
             recorder,
             changed_rows: ChangedRows::new(polled.outbox.table.clone(), polled.options.settings.lease),
             table: polled.outbox.table.clone(),
             stalled_after: polled.settings.http().stalled_after(),
-            report: PollReport::default(),
+            report,
             statements: Default::default(),
             is_ordered: polled.options.settings.is_ordered,
             leases: 0,
@@ -111,6 +113,7 @@ impl Reporter {
             return self.recorder.delivered();
         };
         self.recorder.report_failed(failure);
+        self.recorder.poll_failed(failure, self.recorder.status().clock().now());
         if !matches!(failure.class, Class::Withdrawn | Class::Row)
             && event_log::begins_retry_period(&mut self.delivery_logged_at)
         {

@@ -83,6 +83,7 @@ impl Supervisor {
     pub(super) async fn backfill(&mut self, mut connection: Connection, pending: Pending) -> AttemptEnd {
         self.waits.clear_reason();
         self.recorder.backfilling(&format!("reading {}", pending.backfill.table));
+        let _marker = self.set_marker(&connection.sql, &connection.checkpoint);
         let (sql, mut stop) = (Arc::clone(&connection.sql), self.stop.clone());
         let opened = tokio::select! {
             opened = self.open_backfill(&mut connection, &pending) => Ok(opened),

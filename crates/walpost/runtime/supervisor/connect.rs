@@ -5,12 +5,14 @@
 //!
 //! 1. [`Observed`]: read and compare the slot, the checkpoint and the server, without acquiring anything.
 //! 2. [`Acquired`]: take the slot by streaming from it.
-//! 3. [`Fenced`]: initialize the sink's transactions, which ends those of the previous producer.
-//! 4. [`Claimed`]: claim the checkpoint, which must be unchanged since step 1.
-//! 5. [`Inventoried`]: read the DLQ, which no other instance can add to from now on.
+//! 3. [`Recorded`]: write the relay's records of this takeover.
+//! 4. [`Fenced`]: initialize the sink's transactions, which ends those of the previous producer.
+//! 5. [`Claimed`]: claim the checkpoint, which must be unchanged since step 1.
+//! 6. [`Inventoried`]: read the DLQ, which no other instance can add to from now on.
 //!
 //! [`Observed`]: observe::Observed
 //! [`Acquired`]: slot::Acquired
+//! [`Recorded`]: claim::Recorded
 //! [`Fenced`]: claim::Fenced
 //! [`Claimed`]: claim::Claimed
 
@@ -81,7 +83,8 @@ impl Supervisor {
         let (stream, acquired) = self.take_slot(observed).await?;
         let guard = self.synchronous_guard(&acquired.observed.point.sql);
         let remaining_steps = async {
-            let fenced = self.fence_previous_producer(acquired).await?;
+            let recorded = self.record_takeover(acquired).await?;
+            let fenced = self.fence_previous_producer(recorded).await?;
             let claimed = self.claim_checkpoint(fenced).await?;
             self.read_dlq(claimed).await
         };
@@ -94,7 +97,7 @@ impl Supervisor {
     /// Creates the missing objects once, if `source.create` is set.
     async fn prepare(&mut self) -> Result<(), AttemptEnd> {
         if self.settings.source().may_create() && !self.milestones.is_prepared {
-            let created = crate::operations::setting_up::setup::create(&self.settings).await;
+            let created = crate::runtime::create::create(&self.settings).await;
             // The setup refuses a lost slot, which a fill replaces.
             if matches!(created, Err(SetupError::Refused(_)))
                 && self.settings.source().fills_lost_slot()
@@ -109,7 +112,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Puts the results of the five steps together.
+    /// Puts the results of the six steps together.
     async fn complete(&self, stream: OpenStream, inventoried: Inventoried) -> Result<Connection, AttemptEnd> {
         let OpenStream { stream, reassembler } = stream;
         let Inventoried { observed, checkpoint, backfill, dlq_store, inventory } = inventoried;

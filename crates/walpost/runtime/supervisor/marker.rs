@@ -28,6 +28,9 @@ const HANDOVER_TIME: Duration = Duration::from_millis(1500);
 /// How long a stopping relay waits for the database.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The same without a session, when the database is probably down.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The marker of one session.
 pub(super) struct Marker {
     source: String,
@@ -37,31 +40,46 @@ pub(super) struct Marker {
 
 impl Supervisor {
     /// Sets the marker in the background, for a session that resumes from this checkpoint.
-    pub(super) fn set_marker(&self, sql: &Arc<sql::Session>, checkpoint: &Checkpoint) -> Marker {
+    pub(super) fn set_marker(&mut self, sql: &Arc<sql::Session>, checkpoint: &Checkpoint) -> Marker {
         let source = reconfiguring::publisher::source(&self.settings);
         if self.sink.is_transactional() {
             return Marker { source, task: None };
         }
+        self.milestones.is_marked = true;
         let sql = Arc::clone(sql);
         let name = source.clone();
         let since = checkpoint.commit_time;
         let task = spawn_local(async move { log_failure(set_and_report(&sql, &name, since).await) });
         Marker { source, task: Some(task) }
     }
+
+    /// Clears the marker at a clean stop that has no session, as during a reconnect or a backfill.
+    pub(super) async fn clear_marker(&self) {
+        if !self.milestones.is_marked {
+            return;
+        }
+        let source = reconfiguring::publisher::source(&self.settings);
+        let clear =
+            async { publisher::mark_stopped(&self.settings.connect(CLEAR_TIMEOUT).await?, &source, instance()).await };
+        if let Ok(outcome) = timeout(within_deadline(RECONNECT_TIMEOUT), clear).await {
+            log_failure(outcome);
+        }
+    }
 }
 
 impl Marker {
-    /// Clears the marker if the session has left nothing to send again.
-    pub(super) async fn finish(mut self, sql: &sql::Session, end: &End) {
-        let Some(task) = &mut self.task else { return };
+    /// Clears the marker if the session has left nothing to send again, and returns whether it has.
+    pub(super) async fn finish(mut self, sql: &sql::Session, end: &End) -> bool {
+        let Some(task) = &mut self.task else { return false };
         if end.cause != Cause::Stopped || !Unfinished::of(end).is_empty() {
-            return;
+            return false;
         }
         let clear = async {
             let _ = task.await;
             log_failure(publisher::mark_stopped(sql, &self.source, instance()).await);
         };
         let _ = timeout(within_deadline(CLEAR_TIMEOUT), clear).await;
+        true
     }
 }
 

@@ -6,6 +6,7 @@ use tokio::time::sleep;
 use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure, chain};
 use walpost_core::port::{Sink, TransactionalSink as _};
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::session::{Cause, End, Session, Start};
 use walpost_postgres::admin::synchronous::Conflict;
@@ -44,15 +45,30 @@ struct Stopped {
     conflict: Option<Conflict>,
 }
 
-/// What the relay itself did to end a session.
-struct OwnActions {
-    reason: Option<StopReason>,
-    conflict: Option<Conflict>,
-    /// Whether the next stream needs the other protocol, or other unlisted tables.
-    has_stream_changed: bool,
+/// Why the relay itself has ended a session, which the session sees only as "stopped" or "the source was lost".
+enum OwnAction {
+    /// An outbox is no longer published.
+    Unpublished(Finding),
+    /// The next stream needs the other protocol, or other unlisted tables.
+    StreamChanged,
+    PartitionAttached,
+    /// The relay had become a synchronous standby.
+    Paused(Conflict),
 }
 
 impl Supervisor {
+    fn own_action(&self, stopped: &mut Stopped, has_stream_changed: bool) -> Option<OwnAction> {
+        let goes_on = !self.stop.is_asked();
+        let needs_new_stream = has_stream_changed && stopped.conflict.is_none() && goes_on;
+        match (&stopped.driven.end.cause, stopped.reason.take()) {
+            (Cause::Stopped, Some(StopReason::Unpublished(finding))) => Some(OwnAction::Unpublished(finding)),
+            (Cause::Stopped | Cause::SourceLost, _) if needs_new_stream => Some(OwnAction::StreamChanged),
+            (Cause::Stopped, Some(StopReason::PartitionAttached)) if goes_on => Some(OwnAction::PartitionAttached),
+            (Cause::SourceLost, _) => stopped.conflict.take().map(OwnAction::Paused),
+            _ => None,
+        }
+    }
+
     /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
@@ -73,9 +89,11 @@ impl Supervisor {
         let mut horizon = HorizonKeeper::new(checker, &server, connection.sample);
         let switch = Switch::default();
         let stream = unlisted.watch(Reassembled::new(stream, connection.reassembler, &sql, &switch));
-        let stopped = self.drive(&mut session, stream, workers, &mut horizon, checker).await;
+        let mut stopped = self.drive(&mut session, stream, workers, &mut horizon, checker).await;
         let end = &stopped.driven.end;
-        marker.finish(&sql, end).await;
+        if marker.finish(&sql, end).await {
+            self.milestones.is_marked = false;
+        }
         if !matches!(stopped.reason, Some(StopReason::PartitionAttached)) {
             attachments::check_at_end(&sql, &settings, &attachments).await;
         }
@@ -93,29 +111,19 @@ impl Supervisor {
         if has_stream_changed || is_reopening {
             self.await_release(&sql).await;
         }
+        let own_action = self.own_action(&mut stopped, has_stream_changed);
         match main_cause(stopped.driven, is_fenced, lost_sink) {
             AttemptEnd::Session { cause: Cause::Aborted(..), .. } if is_reopening => AttemptEnd::CommitRepeated,
-            ending => {
-                let own = OwnActions { reason: stopped.reason, conflict: stopped.conflict, has_stream_changed };
-                self.attribute(ending, own, &session).await
-            }
+            ending => self.attribute(ending, own_action, &session).await,
         }
     }
 
-    /// Replaces the session's view of its end, which is only "stopped" or "the source was lost", with the real cause.
-    async fn attribute(&mut self, ending: AttemptEnd, own: OwnActions, session: &Session) -> AttemptEnd {
-        let goes_on = !self.stop.is_asked();
-        let needs_new_stream = own.has_stream_changed && own.conflict.is_none() && goes_on;
-        match (ending, own.reason) {
-            (AttemptEnd::Session { cause: Cause::Stopped, .. }, Some(StopReason::Unpublished(finding))) => {
-                AttemptEnd::Unpublished(finding)
-            }
-            (AttemptEnd::Session { cause: Cause::Stopped | Cause::SourceLost, .. }, _) if needs_new_stream => {
-                AttemptEnd::StreamChanged
-            }
-            (AttemptEnd::Session { cause: Cause::Stopped, .. }, Some(StopReason::PartitionAttached)) if goes_on => {
-                AttemptEnd::PartitionAttached
-            }
+    /// Replaces the session's view of its end with the real cause.
+    async fn attribute(&mut self, ending: AttemptEnd, own_action: Option<OwnAction>, session: &Session) -> AttemptEnd {
+        match (ending, own_action) {
+            (AttemptEnd::Session { .. }, Some(OwnAction::Unpublished(finding))) => AttemptEnd::Unpublished(finding),
+            (AttemptEnd::Session { .. }, Some(OwnAction::StreamChanged)) => AttemptEnd::StreamChanged,
+            (AttemptEnd::Session { .. }, Some(OwnAction::PartitionAttached)) => AttemptEnd::PartitionAttached,
             (AttemptEnd::Session { cause: Cause::SourceLost, source_error: Some(error), .. }, _)
                 if error.class() == Class::Undecodable =>
             {
@@ -123,7 +131,7 @@ impl Supervisor {
                 self.save_progress().await;
                 AttemptEnd::Undecodable { error, received: session.received(), commit: session.open_commit() }
             }
-            (AttemptEnd::Session { cause: Cause::SourceLost, .. }, _) if let Some(conflict) = own.conflict => {
+            (AttemptEnd::Session { .. }, Some(OwnAction::Paused(conflict))) => {
                 // `drive` has logged it.
                 self.waits.set_reason(&conflict.to_string());
                 self.pause_for(conflict)

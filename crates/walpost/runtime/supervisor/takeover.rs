@@ -13,6 +13,7 @@ use crate::backends::sink::SelectedSink;
 use crate::checks::{self, Context, User};
 use crate::config::Settings;
 use crate::operations::reconfiguring::added_outboxes;
+use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::takeover::{Obstacle, Role, Server};
 
@@ -45,6 +46,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
                 () = await_first_logins(&settings, &status) => {}
             }
             status.measurements().takeover.obstacles = Some(Vec::new());
+            events::destination_checked(true);
         }
     }
 }
@@ -59,6 +61,7 @@ async fn until(condition: impl Fn() -> bool) {
 async fn await_first_logins(settings: &Settings, status: &SharedStatus) {
     while let Err(obstacle) = check_active(settings).await {
         status.measurements().takeover.obstacles = Some(vec![obstacle]);
+        events::destination_checked(false);
         sleep(settings.http().stalled_after() / 2).await;
     }
 }

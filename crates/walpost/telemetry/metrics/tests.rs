@@ -92,7 +92,14 @@ fn page(snapshot: &Snapshot, seconds: u64) -> Page {
 #[test]
 fn full_snapshot_renders_every_metric() {
     let (snapshot, about) = (full_snapshot(), about());
-    let poll = PollSnapshot { leases: 5, fenced_writes: 1, retrying_rows: Some(2), oldest_pending: Some(None) };
+    let poll = PollSnapshot {
+        leases: 5,
+        fenced_writes: 1,
+        retrying_rows: Some(2),
+        oldest_pending: Some(None),
+        dead_rows: 0,
+        parked_rows: Default::default(),
+    };
     let mut facts = Facts { poll: Some(poll), ..Facts::new(&snapshot, &about, at(100), Timestamp::default()) };
     let time_left = Some(Duration::ZERO);
     facts.measurements.guard =

@@ -27,12 +27,15 @@ pub(super) fn collect(facts: &Facts<'_>) -> (Vec<Finding>, Option<String>) {
             findings.push(Finding { severity: Severity::Error, ..reason });
         }
     }
-    if facts.usage().and_then(|usage| usage.slot.as_ref()?.wal_status.as_deref()) == Some("unreserved") {
+    findings.extend(facts.findings().into_iter().map(|shown| shown.finding));
+    // A standby runs no checks.
+    let is_unreserved =
+        facts.usage().and_then(|usage| usage.slot.as_ref()?.wal_status.as_deref()) == Some("unreserved");
+    if is_unreserved && findings.iter().all(|finding| finding.code != codes::SLOT_UNRESERVED) {
         let message = "PostgreSQL may remove WAL that the slot needs at its next checkpoint";
         let hint = advice::for_reason(codes::SLOT_UNRESERVED).next_step;
         findings.push(Finding::error(codes::SLOT_UNRESERVED, "", message, hint));
     }
-    findings.extend(facts.findings().into_iter().map(|shown| shown.finding));
     (findings, state)
 }
 
@@ -70,7 +73,7 @@ fn with_title(finding: &Finding, lines: Vec<Line>, has_details: bool) -> Problem
         codes.push(code.name().to_owned());
         // Other events flow beside these, which the runbook's entry for the cause denies.
         let anchor = match finding.code {
-            codes::ROWS_DEFERRED => "dead-letters-appear",
+            codes::ROWS_DEFERRED => "events-are-deferred",
             codes::POLL_ROWS_RETRYING => "a-polled-table-does-not-drain",
             _ => of_cause.anchor,
         };

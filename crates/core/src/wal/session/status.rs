@@ -232,6 +232,13 @@ impl Session {
         of_row.or(made.as_ref().ok())
     }
 
+    /// Unstable. Returns the topic of a pending record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn topic(&self, ticket: Ticket) -> Option<std::sync::Arc<str>> {
+        Some(self.dispatcher.ledger.item(ticket)?.made.as_ref().ok()?.topic.clone())
+    }
+
     /// Returns the counts of routed rows by outbox and topic.
     #[must_use]
     pub fn traffic(&self) -> &Traffic {

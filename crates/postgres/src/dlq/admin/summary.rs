@@ -2,8 +2,14 @@
 
 use std::time::Duration;
 
+use tokio_postgres::Row;
+use walpost_core::dlq::counts::DlqCounts;
+use walpost_core::dlq::deferral::SEPARATOR;
+use walpost_core::rows::Name;
+
+use super::super::deferred::WaitingRows;
 use super::super::row::field;
-use super::super::statements::{HAS_FAILED, IS_OPEN};
+use super::super::statements::{HAS_FAILED, IS_DEFERRED, IS_OPEN};
 use super::Error;
 use crate::client::sql::Session;
 
@@ -29,6 +35,24 @@ pub struct Summary {
 /// # Errors
 /// The table is missing or cannot be read, the session has ended, or the server did not answer in time.
 pub async fn summary(session: &Session, relay: &str) -> Result<Summary, Error> {
+    Ok(tally(session, relay).await?.summary)
+}
+
+/// Unstable. Everything that one read of the DLQ shows.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// The totals.
+    pub summary: Summary,
+    /// The entries by their names.
+    pub counts: DlqCounts,
+    /// The rows that leave without an operator, by route, oldest first.
+    pub routes: Vec<WaitingRows>,
+}
+
+/// Unstable. Like [`summary`], with the other counts of the same moment.
+#[doc(hidden)]
+pub async fn tally(session: &Session, relay: &str) -> Result<Tally, Error> {
     match count(session, relay, "octet_length(insert_message)").await {
         // An observer need not see the payloads, and then cannot measure them.
         Err(_) if session.is_observer() => count(session, relay, "0").await,
@@ -36,23 +60,66 @@ pub async fn summary(session: &Session, relay: &str) -> Result<Summary, Error> {
     }
 }
 
-async fn count(session: &Session, relay: &str, row_bytes: &str) -> Result<Summary, Error> {
+async fn count(session: &Session, relay: &str, row_bytes: &str) -> Result<Tally, Error> {
     let query = format!(
-        "SELECT count(*) AS entries, count(*) FILTER (WHERE {HAS_FAILED}) AS failed_entries, count(DISTINCT queue) AS keys,
-                coalesce(sum({row_bytes}) FILTER (WHERE NOT {HAS_FAILED}), 0)::bigint AS parked_bytes,
-                count(*) FILTER (WHERE state <> 'waiting') AS marked,
-                extract(epoch FROM now() - min(first_at))::float8 AS age
-         FROM walpost.dead_letter WHERE relay = $1 AND {IS_OPEN}"
+        "WITH queues AS (
+             SELECT min(reason) FILTER (WHERE {IS_DEFERRED}) AS reason,
+                    (min(id) FILTER (WHERE state = 'replay' AND cause = 'parked') = min(id)) IS TRUE
+                        AND (bool_or({IS_DEFERRED})) IS NOT TRUE AS is_being_sent,
+                    count(*) AS entries, least(count(queue), 1) AS keys, min(first_at) AS first_at,
+                    count(*) FILTER (WHERE {HAS_FAILED}) AS roots,
+                    count(*) FILTER (WHERE NOT {HAS_FAILED}) AS followers,
+                    count(*) FILTER (WHERE {HAS_FAILED} AND state = 'waiting') AS failed,
+                    count(*) FILTER (WHERE {HAS_FAILED} AND state = 'replay') AS marked_roots,
+                    count(*) FILTER (WHERE NOT {HAS_FAILED} AND state = 'waiting') AS waiting_followers,
+                    count(*) FILTER (WHERE NOT {HAS_FAILED} AND state = 'replay') AS marked_followers,
+                    count(*) FILTER (WHERE state = 'drop') AS dropping,
+                    coalesce(sum({row_bytes}) FILTER (WHERE NOT {HAS_FAILED}), 0) AS parked_bytes
+             FROM walpost.dead_letter WHERE relay = $1 AND {IS_OPEN}
+             GROUP BY coalesce(queue, int8send(id))
+         )
+         SELECT min(reason) AS reason, is_being_sent, extract(epoch FROM now() - min(first_at))::float8 AS age,
+                sum(entries)::int8 AS entries, sum(keys)::int8 AS keys, sum(roots)::int8 AS roots,
+                sum(followers)::int8 AS followers, sum(failed)::int8 AS failed, sum(marked_roots)::int8 AS marked_roots,
+                sum(waiting_followers)::int8 AS waiting_followers, sum(marked_followers)::int8 AS marked_followers,
+                sum(dropping)::int8 AS dropping, sum(parked_bytes)::int8 AS parked_bytes
+         FROM queues GROUP BY split_part(reason, '{SEPARATOR}', 1), is_being_sent ORDER BY age DESC"
     );
-    let row = session.query_one(&query, &[&relay]).await?;
-    let age: Option<f64> = field(&row, "age")?;
-    Ok(Summary {
-        letters: field(&row, "entries")?,
-        roots: field(&row, "failed_entries")?,
-        keys: field(&row, "keys")?,
-        parked_bytes: field(&row, "parked_bytes")?,
-        marked: field(&row, "marked")?,
+    let mut tally = Tally::default();
+    for row in session.query(&query, &[&relay]).await? {
+        tally.add(&row)?;
+    }
+    Ok(tally)
+}
+
+impl Tally {
+    /// Adds the queues that wait for one route, those that are being sent, or all others.
+    fn add(&mut self, row: &Row) -> Result<(), Error> {
+        let number = |column: &'static str| field::<i64>(row, column);
+        let reason: Option<String> = field(row, "reason")?;
+        let is_being_sent: bool = field(row, "is_being_sent")?;
         // The age is negative if the clock was set back.
-        oldest: age.map(|age| Duration::try_from_secs_f64(age).unwrap_or_default()),
-    })
+        let age = Duration::try_from_secs_f64(field(row, "age")?).unwrap_or_default();
+        let leaves_by_itself = reason.is_some() || is_being_sent;
+        for (column, name) in [
+            ("failed", Name::Failed),
+            ("marked_roots", Name::Replaying),
+            ("waiting_followers", if leaves_by_itself { Name::Deferred } else { Name::Parked }),
+            ("marked_followers", if reason.is_some() { Name::Deferred } else { Name::Replaying }),
+            ("dropping", Name::Dropping),
+        ] {
+            self.counts.add(name, number(column)?.unsigned_abs());
+        }
+        let summary = &mut self.summary;
+        summary.letters += number("entries")?;
+        summary.roots += number("roots")?;
+        summary.keys += number("keys")?;
+        summary.parked_bytes += number("parked_bytes")?;
+        summary.marked += number("marked_roots")? + number("marked_followers")? + number("dropping")?;
+        summary.oldest = summary.oldest.max(Some(age));
+        if leaves_by_itself {
+            self.routes.push(WaitingRows { reason, rows: number("followers")?.unsigned_abs(), age });
+        }
+        Ok(())
+    }
 }

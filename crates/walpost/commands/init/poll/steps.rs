@@ -15,8 +15,8 @@ use walpost_postgres::set_up::{Batch, Caller, Step};
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::commands::init::summary::Summary;
 use crate::exit::{CommandError, Exit};
-use crate::operations::error::SetupError;
-use crate::operations::setting_up::polled::{Polled, refuse_errors};
+use crate::operations::error::{SetupError, refuse_errors};
+use crate::operations::setting_up::polled::Polled;
 use crate::operations::setting_up::wanted::Extras;
 
 /// How long one step waits for its lock in total.

@@ -5,25 +5,12 @@
 use walpost_postgres::admin::inspect::unique_indexes::{Category, Column, UniqueIndex};
 
 use super::predicate::{Test, constant};
-use crate::operations::checking::status_words::{is_mark_name, may_delay_or_cancel, means_sent, means_skipped};
+use crate::operations::checking::status_words::{
+    is_mark_name, may_delay_or_cancel, means_pending, means_sent, means_skipped,
+};
 
-/// The words for a row that no relay has touched yet.
-const PENDING: [&str; 11] = [
-    "pending",
-    "unsent",
-    "unpublished",
-    "unprocessed",
-    "undelivered",
-    "waiting",
-    "new",
-    "created",
-    "queued",
-    "ready",
-    "todo",
-];
-
-/// How many of those words also name a marker. `created_at` and `new_price` are none.
-const PENDING_NAMES: usize = 6;
+/// The words in the name of a column that a relay clears. `created_at` and `new_price` are none.
+const UNSENT: &str = "pending unsent unpublished unprocessed undelivered waiting";
 
 /// The words in the name of a column that a relay sets, beyond those that mean "sent".
 const HANDLED: &str = "completion handled consumed emitted exported forwarded produced pushed synced transmitted \
@@ -68,7 +55,7 @@ impl<'a> Marker<'a> {
     fn by_name(column: &'a Column) -> Option<Self> {
         let words = words(&column.name);
         let is_boolean = column.category == Category::Boolean;
-        let is_named_pending = words.iter().any(|word| PENDING[..PENDING_NAMES].contains(&word.as_str()));
+        let is_named_pending = words.iter().any(|word| is_listed(UNSENT, word));
         let is_named_sent = words.iter().any(|word| means_sent(word) || is_listed(HANDLED, word));
         // An ORM supplies the first value of a flag such as `processed smallint NOT NULL`.
         let is_flag = is_boolean || (words.iter().filter(|word| *word != "is").count() == 1 && is_plain_value(column));
@@ -92,7 +79,9 @@ impl<'a> Marker<'a> {
         let change = match column.category {
             Category::Boolean => change_of_boolean(column),
             Category::Time if starts_unset(column) => Change::Set,
-            Category::Other if default_value(column).is_some_and(|value| means_pending(&value)) => Change::Advanced,
+            Category::Other if default_value(column).is_some_and(|value| value != "0" && means_pending(&value)) => {
+                Change::Advanced
+            }
             _ => return None,
         };
         Some(Self { column, is_guessed: true, change })
@@ -182,10 +171,6 @@ fn default_value(column: &Column) -> Option<String> {
 fn is_status_name(words: &[String]) -> bool {
     let is_status = |word: &String| word == "status" || word == "state";
     words.iter().any(is_status) && words.iter().all(|word| is_status(word) || is_listed(STATUS_QUALIFIERS, word))
-}
-
-fn means_pending(value: &str) -> bool {
-    PENDING.contains(&words(value).concat().as_str())
 }
 
 /// Returns whether a status says that a row is no longer new, but not published either.

@@ -6,7 +6,7 @@ use walpost_core::codes;
 use walpost_core::dlq::admin::{Affected, CauseKind, Filter, Selection, State};
 use walpost_core::problem::Diagnostic;
 use walpost_postgres::client::sql;
-use walpost_postgres::dlq::deferred::waiting_rows;
+use walpost_postgres::dlq::admin::tally;
 use walpost_postgres::poll::PolledTable;
 
 use crate::backends::dlq_admin::AnyDlqAdmin;
@@ -63,7 +63,7 @@ impl OpenDeadLetters {
 
     /// Returns the rows that leave the DLQ without an operator, if there are any.
     async fn deferred(sql: &sql::Session, settings: &Settings) -> Result<Option<Self>, SetupError> {
-        let routes = waiting_rows(sql, settings.name()).await?;
+        let routes = tally(sql, settings.name()).await.map_err(|error| SetupError::Letters(error.into()))?.routes;
         let marked = routes.iter().map(|route| route.rows).sum();
         let deferred = routes.into_iter().find_map(|route| route.reason);
         Ok((marked > 0).then(|| Self { marked, is_changing: true, deferred, ..Self::default() }))

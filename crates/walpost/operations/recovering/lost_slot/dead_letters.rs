@@ -18,7 +18,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::command;
 use crate::operations::error::SetupError;
-use crate::operations::rows::dead_letters::{DeferredKeys, reason_of};
+use crate::operations::rows::dead_letters::{Heads, reason_of};
 
 /// Returns the note about skipped dead letters.
 pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<Hint>, CommandError> {
@@ -81,10 +81,10 @@ struct Skipped {
 /// Returns the entries that are dropped, are about to be, or wait for an operator.
 async fn skipped(admin: &AnyDlqAdmin) -> Result<Vec<Skipped>, dlq::Error> {
     let mut skipped = Vec::new();
-    let mut deferred = DeferredKeys::default();
+    let mut heads = Heads::default();
     let mut failed_keys = BTreeSet::new();
     let classify = |mut entry: Listed| {
-        deferred.pass_on_reason(&mut entry);
+        heads.pass_on_reason(&mut entry);
         let reason = reason_of(&entry);
         let Listed { id, event_id, outbox, route, key, state, .. } = entry;
         let is_skipped = match reason {

@@ -48,7 +48,7 @@ impl Topics {
         if let Some(kafka) = settings.kafka() {
             return Ok(Self::Kafka(compare::topic_reader(settings)?, kafka.clone()));
         }
-        if let Some(destination) = settings.destination().filter(|destination| destination.kind.has_reader)
+        if let Some(destination) = settings.destination().filter(|_| settings.can_read_back())
             && let Some(reader) = sink_check::connect(destination).await.map_err(read_error)?.reader()
         {
             return Ok(Self::Other(reader));

@@ -1,4 +1,4 @@
-//! Steps 3 and 4: fences the previous producer, and claims the checkpoint.
+//! Steps 3 to 5: records the takeover, fences the previous producer, and claims the checkpoint.
 
 use walpost_core::continuity::Occasion;
 use walpost_core::port::Checkpoints;
@@ -20,6 +20,11 @@ use crate::telemetry::findings::raise_once;
 use super::observe::{Observed, ResumePoint};
 use super::slot::Acquired;
 
+/// The relay's records say that this instance publishes.
+pub(super) struct Recorded {
+    observed: Observed,
+}
+
 /// The previous holder of the slot can commit no further Kafka transaction, and none of its transactions is open.
 pub(super) struct Fenced {
     observed: Observed,
@@ -39,10 +44,15 @@ fn is_as_expected(kept: Option<&Checkpoint>, claimed: &Checkpoint) -> bool {
 }
 
 impl Supervisor {
-    /// Records the takeover, and initializes the sink's transactions.
-    pub(super) async fn fence_previous_producer(&mut self, acquired: Acquired) -> Result<Fenced, AttemptEnd> {
+    pub(super) async fn record_takeover(&self, acquired: Acquired) -> Result<Recorded, AttemptEnd> {
         let Acquired { observed } = acquired;
         self.record_start(&observed).await?;
+        Ok(Recorded { observed })
+    }
+
+    /// Initializes the sink's transactions.
+    pub(super) async fn fence_previous_producer(&mut self, recorded: Recorded) -> Result<Fenced, AttemptEnd> {
+        let Recorded { observed } = recorded;
         // In exactly-once mode, the previous holder of the slot may have left a transaction open, which hides all later
         // records.
         self.sink.open_transactions().await.map_err(AttemptEnd::Transaction)?;

@@ -1,4 +1,4 @@
-//! Step 5: reads the DLQ. After the claim, it includes the entries of other instances and of unanswered transactions.
+//! Step 6: reads the DLQ. After the claim, it includes the entries of other instances and of unanswered transactions.
 
 use walpost_core::dlq::Inventory;
 use walpost_core::port::DeadLetters;

@@ -5,16 +5,20 @@ use std::fmt::Debug;
 use tracing::Level;
 use tracing::field::{Field, Visit};
 use walpost_core::codes::{self, Code};
+use walpost_core::problem::hint::Hint;
+use walpost_core::problem::lasting::Logged;
 
 #[derive(Debug)]
 pub(super) struct Event {
     pub(super) level: Level,
     pub(super) fields: Vec<(&'static str, String)>,
+    /// The next step with its commands still typed, if the event is a finding.
+    pub(super) hint: Option<Hint>,
 }
 
 impl Event {
     pub(super) fn read(logged: &tracing::Event<'_>) -> Self {
-        let mut event = Self { level: *logged.metadata().level(), fields: Vec::new() };
+        let mut event = Self { level: *logged.metadata().level(), fields: Vec::new(), hint: Logged::hint() };
         logged.record(&mut event);
         event
     }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use tracing::Level;
 use walpost_core::codes::{self, Code, Nature};
-use walpost_core::dlq::deferral;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::text::leading_code;
@@ -15,7 +14,7 @@ use walpost_core::rows::Name;
 
 use super::event::Event;
 use crate::output::Problem;
-use crate::report::{self, repeats};
+use crate::report::repeats;
 use crate::telemetry::closed_route;
 
 /// How long a problem is not told again.
@@ -42,6 +41,16 @@ const RECOVERIES: [Code; 4] =
 
 const OUTAGES: [Code; 2] = [codes::KAFKA_UNREACHABLE, codes::DESTINATION_UNREACHABLE];
 
+/// A restart of the database fails each of the relay's sessions, with any of these.
+const DATABASE_OUTAGES: [Code; 6] = [
+    codes::POSTGRES_UNREACHABLE,
+    codes::POSTGRES_CONNECTION_FAILED,
+    codes::POSTGRES_TIMEOUT,
+    codes::POSTGRES_TERMINATED,
+    codes::POSTGRES_SESSION_LOST,
+    codes::POSTGRES_STREAM_ENDED,
+];
+
 /// The fields that say which of the user's things an event is about, or how many.
 const SHOWN_FIELDS: [&str; 9] =
     ["table", "partition", "topic", "rows", "events", "sent", "dropped", "failed", "filter"];
@@ -49,7 +58,10 @@ const SHOWN_FIELDS: [&str; 9] =
 #[derive(Debug, Default)]
 pub(super) struct Story {
     page_address: Option<String>,
-    has_been_ready: bool,
+    has_connected: bool,
+    /// Whether the first login to the destination has worked, once it has been tried.
+    is_destination_usable: Option<bool>,
+    has_announced_start: bool,
     is_standing_by: bool,
     told: Vec<Told>,
 }
@@ -86,14 +98,18 @@ impl Story {
                 self.page_address = Some(event.text("address").replace("0.0.0.0", "127.0.0.1"));
                 None
             }
-            codes::STREAMING | codes::POLLING => Some(self.ready().into()),
+            codes::STREAMING | codes::POLLING => self.connected().map(Into::into),
+            codes::DESTINATION_CHECKED => {
+                self.is_destination_usable = Some(event.text("usable") == "true");
+                self.started().map(Into::into)
+            }
             codes::STANDING_BY if !event.is_problem() => {
                 self.is_standing_by = true;
                 Some("standing by, because another instance is publishing".into())
             }
             codes::LOG_LEVEL_CHANGED => Some(plain(event).into()),
             // The runbook tells the reader to search for these codes.
-            codes::UNCLEAN_STOP | codes::STOPPED_WITH_DEAD_LETTERS => {
+            codes::UNCLEAN_STOP | codes::STOP_UNRECORDED | codes::STOPPED_WITH_DEAD_LETTERS => {
                 Some(Hint::new(format!("note: {code} ")).append(Hint::parse(event.text("message"))))
             }
             codes::DLQ_ENTRY_SENT | codes::DLQ_ENTRY_DROPPED => {
@@ -106,20 +122,27 @@ impl Story {
                 is_first.then(|| format!("{verb} events from the DLQ").into())
             }
             _ if event.is_problem() => self.problem(event, code, now),
+            _ if !event.text("remedy").is_empty() => Some(Problem::new("note", finding(event, code)).into_text()),
             _ => Some(plain(event).into()),
         }
     }
 
-    fn ready(&mut self) -> String {
-        let was_standing_by = std::mem::take(&mut self.is_standing_by);
-        if std::mem::replace(&mut self.has_been_ready, true) && !was_standing_by {
-            return "connected again".to_owned();
+    fn connected(&mut self) -> Option<String> {
+        let has_connected = std::mem::replace(&mut self.has_connected, true);
+        if std::mem::take(&mut self.is_standing_by) {
+            return Some(self.announce("took over"));
         }
-        let state = match (was_standing_by, self.has_told_outage()) {
-            (true, _) => "took over",
-            (false, true) => "started",
-            (false, false) => "ready",
-        };
+        if has_connected { Some("connected again".to_owned()) } else { self.started() }
+    }
+
+    /// A relay is ready only once both the database and the destination have let it in.
+    fn started(&mut self) -> Option<String> {
+        let is_usable = self.is_destination_usable.filter(|_| self.has_connected && !self.has_announced_start)?;
+        Some(self.announce(if is_usable && !self.has_told_outage() { "ready" } else { "started" }))
+    }
+
+    fn announce(&mut self, state: &str) -> String {
+        self.has_announced_start = true;
         match self.page_address.take() {
             Some(address) => format!("{state}; the status page is at http://{address}"),
             None => state.to_owned(),
@@ -135,7 +158,11 @@ impl Story {
         let causes = Vec::from_iter(codes::in_message(reason).map(|entry| entry.code));
         let cause = causes.last().copied().unwrap_or(code);
         // The failed event before it has an entry, and `walpost status` counts the parked ones.
-        if cause == codes::DLQ_PARKED {
+        if cause == codes::DLQ_PARKED || cause == codes::ROW_DEFERRED {
+            return None;
+        }
+        let is_database_outage = DATABASE_OUTAGES.contains(&cause);
+        if is_database_outage && self.told.iter().any(|told| DATABASE_OUTAGES.contains(&told.cause)) {
             return None;
         }
         let is_summary = [codes::DELIVERY_STALLED, codes::ROWS_DEFERRED, codes::POLL_ROWS_RETRYING].contains(&code);
@@ -171,7 +198,7 @@ impl Story {
 
 fn starting(event: &Event) -> String {
     let outboxes = Vec::from_iter(event.text("outboxes").split(", ").map(str::to_owned));
-    let destination = report::destination(event.text("sink"));
+    let destination = event.text("destination");
     format!("walpost {} publishes {} to {destination}", event.text("version"), repeats::first_few(&outboxes))
 }
 
@@ -195,8 +222,7 @@ fn fields(event: &Event, is_shown: impl Fn(&str) -> bool) -> String {
 }
 
 fn has_failed(event: &Event) -> bool {
-    let is_in_dlq = [Some(codes::ROW_DEAD_LETTERED), Some(codes::ROW_DEAD)].contains(&event.code());
-    is_in_dlq && !deferral::is_deferred(event.text("reason"))
+    [Some(codes::ROW_DEAD_LETTERED), Some(codes::ROW_DEAD)].contains(&event.code())
 }
 
 /// Returns what tells two entries with the same cause apart.
@@ -222,22 +248,29 @@ fn finding(event: &Event, code: Code) -> Finding {
     if has_failed(event) {
         let id = event.text("message_id");
         let subject = if id.is_empty() { "an event".to_owned() } else { format!("the event {id}") };
-        let failed = Finding::warning(code, "", format!("{subject} has {}", Name::Failed), "").because(reason);
-        return failed.also(Hint::new("to replay or drop it, start with: ").walpost("dlq list"));
+        let hint = Hint::new("to replay or drop it, start with: ").walpost("dlq list");
+        return Finding::warning(code, "", format!("{subject} has {}", Name::Failed), "").because(reason).also(hint);
     }
     if [codes::RECORD_RETRIED, codes::ROW_RETRYING].contains(&code) {
         let retried = Finding::warning(code, "", format!("an event is not published yet; {}", Name::Retrying), "");
-        return closed_route::explain(retried, reason);
+        return closed_route::explain(retried, reason, "");
     }
     let (_, message) = leading_code(event.text("message"));
     let message =
         format!("{message}{}", fields(event, |name| SHOWN_FIELDS.contains(&name) && event.text("subject").is_empty()));
-    let finding = Finding::warning(code, event.text("subject"), message, Hint::parse(event.text("remedy")));
-    if reason.is_empty() { finding } else { finding.because(reason) }
+    let hint = event.hint.clone().unwrap_or_else(|| Hint::parse(event.text("remedy")));
+    let finding = Finding::warning(code, event.text("subject"), message, hint);
+    match reason {
+        "" => finding,
+        _ if event.hint.as_ref().is_some_and(|hint| !hint.is_empty()) => finding.cause(reason),
+        _ => finding.because(reason),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use walpost_core::dlq::deferral;
+
     use super::*;
 
     const MISSING: &str = "[topic_missing] cannot deliver a record of 17 bytes to topic \"orders\": Unknown; to create \
@@ -246,7 +279,7 @@ mod tests {
     fn event(level: Level, code: &str, fields: &[(&'static str, &str)]) -> Event {
         let mut fields = Vec::from_iter(fields.iter().map(|(name, value)| (*name, (*value).to_owned())));
         fields.push(("code", code.to_owned()));
-        Event { level, fields }
+        Event { level, fields, hint: None }
     }
 
     fn told(story: &mut Story, events: &[Event], now: Instant) -> String {
@@ -256,16 +289,17 @@ mod tests {
     #[test]
     fn missing_topic_is_told_once_from_its_start_to_its_end() {
         let reason = deferral::reason("orders", None, MISSING);
-        let start = [("version", "1"), ("outboxes", "public.outbox"), ("sink", "kafka k:9092")];
+        let start = [("version", "1"), ("outboxes", "public.outbox"), ("destination", "Kafka at k:9092")];
         let end = [("subject", "the topic \"orders\""), ("message", "no event is deferred any more")];
         let events = [
             event(Level::INFO, "starting", &start),
             event(Level::INFO, "http_listening", &[("address", "0.0.0.0:9464")]),
             event(Level::INFO, "streaming", &[]),
+            event(Level::INFO, "destination_checked", &[("usable", "true")]),
             event(Level::WARN, "record_refused", &[("reason", &reason)]),
-            event(Level::WARN, "row_dead_lettered", &[("reason", &reason), ("message_id", "1")]),
-            event(Level::WARN, "row_dead_lettered", &[("reason", &reason), ("message_id", "2")]),
-            event(Level::WARN, "row_dead_lettered", &[("reason", "[dlq_parked] behind")]),
+            event(Level::WARN, "row_deferred", &[("reason", &reason), ("message_id", "1")]),
+            event(Level::WARN, "row_deferred", &[("reason", &reason), ("message_id", "2")]),
+            event(Level::WARN, "row_deferred", &[("reason", "[row_deferred] it follows")]),
             event(Level::WARN, "rows_deferred", &[("reason", "[topic_missing] it does not exist")]),
             event(Level::INFO, "wait_ended", &end),
         ];
@@ -289,7 +323,25 @@ mod tests {
         assert_eq!(told(&mut story, &[retry(), retry()], now).matches("warning:").count(), 1);
         assert_eq!(told(&mut story, &[retry(), retry()], now + SILENCE).matches("warning:").count(), 1);
         let again = told(&mut story, &[event(Level::INFO, "streaming", &[]), retry()], now + SILENCE);
-        assert!(again.starts_with("ready\nwarning:"), "{again}");
+        assert!(again.starts_with("warning:"), "{again}");
+    }
+
+    #[test]
+    fn a_restart_of_the_database_is_one_warning() {
+        let events = [
+            event(Level::WARN, "postgres_session_lost", &[("reason", "[postgres_terminated] shutdown")]),
+            event(Level::WARN, "slot_metrics_failed", &[("reason", "[postgres_connection_failed] closed")]),
+            event(Level::WARN, "reconnecting", &[("reason", "[postgres_unreachable] refused")]),
+        ];
+        assert_eq!(told(&mut Story::default(), &events, Instant::now()).matches("warning:").count(), 1);
+    }
+
+    #[test]
+    fn a_relay_is_not_ready_before_the_destination_has_let_it_in() {
+        let mut story = Story::default();
+        assert_eq!(told(&mut story, &[event(Level::INFO, "streaming", &[])], Instant::now()), "");
+        let refused = event(Level::INFO, "destination_checked", &[("usable", "false")]);
+        assert_eq!(told(&mut story, &[refused], Instant::now()), "started");
     }
 
     #[test]
