@@ -120,7 +120,8 @@ list! {
         WarnsOf(codes::POLL_STATUS_UNLISTED, &[AfterSetUp]);
     poll::hazards: Poll, Setup, [Check, Status, AfterSetUp, Relay];
     // Instances with other settings stop only a start.
-    poll::instances: Poll, Setup, [Check, Status, AfterSetUp, Start], WarnsOf(codes::POLL_SETTINGS_DIFFER, &[AfterSetUp]);
+    poll::instances: Poll, Setup, [Check, Status, AfterSetUp, Start],
+        WarnsOf(codes::POLL_SETTINGS_DIFFER, &[AfterSetUp]);
     poll::unused_slot: Poll, Setup, [Check, Status, AfterSetUp, Start];
     // A test suite that empties the table between its cases must keep passing.
     poll::deleted_rows: Poll, Health, [Check, Status, Wait, Relay], WarnsFor(&[Wait]);

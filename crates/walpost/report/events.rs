@@ -135,7 +135,11 @@ impl Events {
             let message = format!("later events with the same key would wait behind {blockers}");
             return Finding::warning(codes::POLL_KEYS_BLOCKED, subject, message, hint);
         }
-        let message = format!("{} {} behind {blockers} with the same key", events_are(self.parked()), Name::Parked);
+        let parked = format!("{} {}", events_are(self.parked()), Name::Parked);
+        let message = match self.dlq.failed + self.retrying {
+            ..=1 => format!("{parked} behind {blockers} with the same key"),
+            _ => format!("{parked}, because {blockers} block their keys"),
+        };
         Finding::error(codes::POLL_KEYS_BLOCKED, subject, message, hint)
     }
 

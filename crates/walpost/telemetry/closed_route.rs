@@ -39,8 +39,8 @@ pub(crate) fn deferred(message: String, reason: &str) -> Option<Finding> {
     let (route, cause) = deferral::split(reason)?;
     let finding = Finding::error(codes::ROWS_DEFERRED, route, message, "");
     if deferral::is_unlisted(reason) {
-        let hint = "deploy a file that does, and the deferred events go out by themselves. To remove the outbox instead, \
-                    see `walpost man --read outboxes#removing-an-outbox`";
+        let hint = "deploy a file that does, and the deferred events go out by themselves. To remove the outbox \
+                    instead, see `walpost man --read outboxes#removing-an-outbox`";
         return Some(finding.cause(cause).also(hint));
     }
     Some(explain(finding, cause, "the deferred events then go out by themselves"))

@@ -39,9 +39,11 @@ pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
             && snapshot.sink_away.is_none()
             && snapshot.letters.as_ref().is_none_or(|dlq| dlq.open == 0)
             && status.poll().is_none_or(|poll| poll.retrying_rows == Some(0));
-        if trouble.take_if(|trouble| trouble.has_ended(delivered, is_idle)).is_some() {
+        if let Some(ended) = trouble.take_if(|trouble| trouble.has_ended(delivered, is_idle)) {
             logged.0.clear();
-            tracing::info!(code = "delivery_resumed", "delivery has resumed");
+            let has_delivered = delivered > ended.delivered;
+            let message = if has_delivered { "delivery has resumed" } else { "no event is waiting any more" };
+            tracing::info!(code = "delivery_resumed", "{message}");
         }
     }
 }

@@ -43,6 +43,8 @@ incidents! {
     receiver_answers_429: [webhook_wal], slow [webhook_poll];
     receiver_answers_500: [webhook_wal], slow [webhook_poll];
     two_causes_at_once: [webhook_wal], slow [webhook_poll];
+    cause_changes: [webhook_wal], slow [webhook_poll];
+    scheduled_event_is_late: [], slow [webhook_poll];
     event_has_failed: [webhook_wal], slow [webhook_poll, kafka_wal, kafka_poll];
     backlog_drains: [webhook_wal], slow [webhook_poll, kafka_wal, kafka_poll];
     outbox_is_locked: [webhook_wal], slow [webhook_poll, kafka_wal, kafka_poll];
@@ -204,6 +206,29 @@ fn two_causes_at_once(mut site: Site) {
     site.assert_ended(&expected);
 }
 
+fn cause_changes(mut site: Site) {
+    site.receiver().fail_keys(&[("42", Reply::Status(503))]);
+    site.start();
+    site.insert("refund", "42");
+    site.wait_for("the first cause", || site.page().says("503 Service"));
+    site.receiver().fail_keys(&[]);
+    let has_changed = |view: &str| view.says("404 Not") && !view.says("503 Service");
+    site.wait_for("only the second cause", || has_changed(&site.page()) && has_changed(&site.status()));
+}
+
+fn scheduled_event_is_late(mut site: Site) {
+    site.receiver().fail_keys(&[("42", Reply::Never)]);
+    site.set("sink.webhook", "timeout_ms", "600000");
+    site.set("stop", "timeout_ms", "0");
+    let columns = site.shop.columns;
+    site.admin(&format!(
+        "INSERT INTO outbox ({columns}, created_at, next_attempt_at)
+         VALUES ('order', '42', 'Changed', '1', now() - interval '1 day', now() - interval '1 hour')"
+    ));
+    site.start();
+    site.wait_for("the lag", || (3600.0..7200.0).contains(&site.metric("walpost_oldest_pending_age_seconds")));
+}
+
 fn event_has_failed(mut site: Site) {
     site.start();
     let columns = site.shop.columns;
@@ -260,10 +285,11 @@ fn fill_the_slot(site: &Site) {
     }
 }
 
-/// Lets the slot move on, which PostgreSQL does only at a record of the running transactions.
+/// Lets the slot move on, which PostgreSQL does when the relay confirms a record of the running transactions.
 fn release_wal(site: &Site) {
     site.wait_for("the slot to move", || {
-        site.admin("SELECT pg_logical_emit_message(true, 'other', ''); CHECKPOINT");
+        site.admin("CHECKPOINT");
+        site.insert(ROUTE, "42");
         !site.status().says("[slot_near_limit]")
     });
 }

@@ -130,11 +130,11 @@ impl Site {
         ask(self.address, "GET", "/readyz").unwrap().status == 200
     }
 
-    /// Returns the value of the first sample with this name.
+    /// Returns the value of the first sample with this name, or NaN.
     pub(super) fn metric(&self, name: &str) -> f64 {
         let samples = self.samples();
-        let (_, value) = samples.iter().find(|(series, _)| series.starts_with(&format!("{name}{{"))).unwrap();
-        value.parse().unwrap()
+        let sample = samples.iter().find(|(series, _)| series.starts_with(&format!("{name}{{")));
+        sample.map_or(f64::NAN, |(_, value)| value.parse().unwrap())
     }
 
     /// Returns each series with the labels that Prometheus adds, and its value.

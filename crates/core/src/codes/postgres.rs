@@ -36,7 +36,9 @@ section! {
     WAITING_FOR_STANDBY = "waiting_for_standby": "A commit waits for a synchronous standby. Connect one.";
     CONNECTION_LIMIT_LOW = "connection_limit_low" (Lasting):
         "The `CONNECTION LIMIT` of the role or the database is too low for an instance. Raise it.";
-    WAITING_FOR_LOCK = "waiting_for_lock" (Passing): "A statement waits for another session's lock. End that session.";
+    WAITING_FOR_LOCK = "waiting_for_lock" (Passing): "A statement waits for another session's lock. End that session.",
+        Advice::cause(Severity::Error, "A table is locked", "a-migration-holds-a-lock",
+            "Wait for the session that holds the lock, or end it.");
 }
 
 section! {

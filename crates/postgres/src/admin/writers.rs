@@ -44,7 +44,8 @@ pub struct Writer {
 pub async fn writer_holding_slot(session: &Session, usage: &Usage) -> Result<Option<Writer>, Error> {
     const OLDEST: &str = "
         SELECT pid, extract(epoch FROM clock_timestamp() - began)::float8 AS seconds FROM (
-            SELECT pid, xact_start AS began, age(backend_xid) AS xids FROM pg_stat_activity WHERE backend_xid IS NOT NULL
+            SELECT pid, xact_start AS began, age(backend_xid) AS xids
+            FROM pg_stat_activity WHERE backend_xid IS NOT NULL
             UNION ALL SELECT NULL, prepared, age(transaction) FROM pg_prepared_xacts) AS writers
         WHERE coalesce(began < clock_timestamp() - interval '10 seconds', 2 * xids::int8 >= $1::int8)
         ORDER BY xids DESC LIMIT 1";

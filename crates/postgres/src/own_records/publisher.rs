@@ -181,7 +181,8 @@ pub async fn take_other_markers(session: &Session, source: &str, instance: &str)
     let update = format!(
         "{BACKGROUND_WRITE};
          WITH found AS (
-             SELECT ARRAY({others}) AS markers, observed AS before FROM walpost.publisher WHERE source = {source} FOR UPDATE)
+             SELECT ARRAY({others}) AS markers, observed AS before
+             FROM walpost.publisher WHERE source = {source} FOR UPDATE)
          UPDATE walpost.publisher SET observed = observed - markers FROM found WHERE source = {source}
          RETURNING markers[1], before -> markers[1] NOT IN ('true', {SERVER_START})"
     );

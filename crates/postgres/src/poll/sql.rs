@@ -42,6 +42,7 @@ const LOCK_ATTEMPTS: u32 = 30;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Sql {
+    is_partitioned: bool,
     /// The table, without its inheritance children.
     pub(super) table: String,
     /// The table's name in the lease tables, as a literal.
@@ -127,6 +128,7 @@ impl Sql {
         }
         let only = if shape.is_some_and(|shape| shape.kind == 'p') { "" } else { "ONLY " };
         Self {
+            is_partitioned: shape.is_some_and(|shape| shape.kind == 'p'),
             table: format!("{only}{}", quote_table(&outbox.table)),
             name: quote_literal(&outbox.table.to_string()),
             bucket: format!("(coalesce(hashtextextended({key}::text, 0), {id}) & {})", BUCKETS - 1),
@@ -238,14 +240,20 @@ impl Sql {
         format!("{timeouts}; {prepare_triggers}; {statement}")
     }
 
-    /// Returns the seconds since the insert of the oldest row that is first in its bucket, or NULL.
+    /// Returns the seconds since the oldest row that is first in its bucket was inserted or became due, or NULL.
     pub(super) fn oldest_ready_age(&self, time: Option<&TimeColumn>) -> String {
         let Some(time) = time.map(TimeColumn::instant) else { return "NULL".to_owned() };
+        let mut first = format!("(SELECT {time} AS walpost_time {} LIMIT 1)", self.ready_rows());
+        // Each further scan of hundreds of partitions costs the server megabytes for its plan.
+        if !self.is_partitioned {
+            let due = self.next_attempt_at.instant();
+            let scheduled = self.due_rows_where(&format!("AND {}", self.is_new));
+            first += &format!(" UNION ALL (SELECT greatest({time}, {due}) {scheduled} LIMIT 1)");
+        }
         format!(
-            "(SELECT extract(epoch FROM now() - min(walpost_time)) FROM {}, \
-             LATERAL (SELECT {time} AS walpost_time {} LIMIT 1) AS first WHERE isfinite(walpost_time))",
+            "(SELECT extract(epoch FROM now() - min(walpost_time)) FROM {}, LATERAL ({first}) AS first \
+             WHERE isfinite(walpost_time))",
             buckets(0..BUCKETS),
-            self.ready_rows()
         )
     }
 }

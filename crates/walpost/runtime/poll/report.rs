@@ -113,7 +113,8 @@ impl Reporter {
             return self.recorder.delivered();
         };
         self.recorder.report_failed(failure);
-        self.recorder.poll_failed(failure, self.recorder.status().clock().now());
+        let event_id = row.and_then(|row| row.label().message_id);
+        self.recorder.poll_failed(failure, event_id, self.recorder.status().clock().now());
         if !matches!(failure.class, Class::Withdrawn | Class::Row)
             && event_log::begins_retry_period(&mut self.delivery_logged_at)
         {

@@ -46,6 +46,8 @@ pub(crate) struct PollReport {
 #[derive(Debug, Default)]
 pub(super) struct PollOutage {
     failure: Option<Failure>,
+    /// The ID of the event that last met that failure.
+    event_id: Option<String>,
     /// When the table last had rows that are due, and when this instance last had some of them or lacked its sink.
     rows_seen_at: Option<Moment>,
     tried_at: Option<Moment>,
@@ -147,11 +149,15 @@ impl Recorder {
         }
     }
 
-    /// Notes a failure of the sink that may end before the next update of the status.
-    pub(crate) fn poll_failed(&mut self, failure: &Failure, now: Moment) {
+    /// Notes a failure of the sink that may end before the next update of the status. If the event that met it now
+    /// fails for its route or its content, that is the cause from now on.
+    pub(crate) fn poll_failed(&mut self, failure: &Failure, event_id: Option<String>, now: Moment) {
+        if matches!(failure.class, Class::Route | Class::Row) && event_id == self.poll_outage.event_id {
+            self.poll_outage.failure = None;
+        }
         if failure.class == Class::Sink {
             self.poll_outage =
-                PollOutage { failure: Some(failure.clone()), rows_seen_at: Some(now), tried_at: Some(now) };
+                PollOutage { failure: Some(failure.clone()), event_id, rows_seen_at: Some(now), tried_at: Some(now) };
         }
     }
 }

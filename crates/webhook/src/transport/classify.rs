@@ -17,7 +17,7 @@ pub(super) fn response(options: &Options, response: &Response, topic: &str) -> S
         (300..=399, _) => {
             (ErrorKind::RouteClosed, "walpost follows no redirect, so set sink.webhook.url to its target")
         }
-        (404 | 405 | 410, _) => (ErrorKind::RouteClosed, "correct sink.webhook.url"),
+        (404 | 405 | 410, _) => (ErrorKind::RouteClosed, "add that path to the receiver, or correct sink.webhook.url"),
         (407, _) => (ErrorKind::Denied, "check the user and the password in sink.webhook.proxy"),
         (401 | 403, _) => (ErrorKind::Denied, "check the secret, the token and the clock"),
         (429 | 503, Some(pause)) => (ErrorKind::Throttled(pause), "all requests wait for its Retry-After"),
