@@ -335,7 +335,7 @@ fn init_creates_the_dlq_table_when_needed_and_restores_a_missing_index() {
     rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     rig.configure(|config| config.unset("dead_letter", "on_bad_row"));
     rig.call(&["check"])
-        .assert_said(5, &["walpost.dead_letter", "[dlq_table_missing]", "run: walpost init", "on_bad_row"]);
+        .assert_said(5, &["walpost.dead_letter", "[dlq_table_missing]", "run: walpost init --grant-to"]);
     rig.call(&["init", "--dry-run"]).assert_said(0, &["CREATE TABLE IF NOT EXISTS walpost.dead_letter"]);
     rig.call(&["init"]).assert_said(0, &[wording::INIT_CHECKPOINT_KEPT]);
     rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);

@@ -65,7 +65,7 @@ fn deferred_events_are_an_error_of_a_ready_relay_and_no_dead_letters() {
     shop.set("dead_letter", "on_closed_route", "'defer'");
     shop.write(2, "1");
     let first = shop.catch_up();
-    first.assert_said(0, &["[row_dead_lettered] … deferred an event"]);
+    first.assert_said(0, &["[row_deferred] … deferred an event"]);
     let relay = start(&shop);
     wait_for_value(&relay, "walpost_findings", &[("code", "rows_deferred"), ("severity", "error")], 1.0);
     assert!(readiness(&relay).0);

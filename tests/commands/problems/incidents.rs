@@ -150,7 +150,7 @@ fn topic_is_missing(mut site: Site) {
 fn receiver_answers_404(mut site: Site) {
     site.start();
     site.insert("refund", "42");
-    let causes = &["404"];
+    let causes = &["answered 404"];
     let expected = Expected { causes, remote: causes, hint: "receiver", alert: waiting_alert(&site) };
     let status = site.assert_shown(&expected);
     assert!(!(status.says("to the DLQ") && status.says("go out by themselves")), "{status}");
@@ -170,7 +170,7 @@ fn receiver_refuses(mut site: Site, answer: u16, hint: &str) {
     site.receiver().fail_keys(&[("1", Reply::Status(answer)), ("2", Reply::Status(answer))]);
     site.start();
     site.insert(ROUTE, "1");
-    let answer = answer.to_string();
+    let answer = format!("answered {answer}");
     let causes = &[answer.as_str()];
     let remote = remote(&site, &["[destination_failed]"], causes);
     let expected = Expected { causes, remote, hint, alert: NOT_READY };
@@ -193,15 +193,15 @@ fn two_causes_at_once(mut site: Site) {
     site.receiver().fail_keys(&[("down", Reply::Status(503))]);
     site.start();
     site.insert("refund", "42");
-    site.wait_for("the first cause", || site.page().says("404"));
+    site.wait_for("the first cause", || site.page().says("answered 404"));
     site.insert(ROUTE, "down");
-    let causes = &["404", "503"];
-    let remote = remote(&site, &["404", "[destination_failed]"], causes);
+    let causes = &["answered 404", "answered 503"];
+    let remote = remote(&site, &["answered 404", "[destination_failed]"], causes);
     let expected = Expected { causes, remote, hint: "receiver", alert: NOT_READY };
     site.assert_shown(&expected);
     site.receiver().fail_keys(&[]);
-    site.wait_for("the end of one cause", || !site.page().says("503") && !site.status().says("503"));
-    assert!(site.status().says("404"));
+    site.wait_for("the end of one cause", || !site.page().says("answered 503") && !site.status().says("answered 503"));
+    assert!(site.status().says("answered 404"));
     site.create_topic("refund");
     site.assert_ended(&expected);
 }
@@ -299,7 +299,7 @@ fn slot_nears_its_limit(mut site: Site) {
     site.start();
     site.insert(ROUTE, "down");
     fill_the_slot(&site);
-    let causes = &["[slot_near_limit]", "503"];
+    let causes = &["[slot_near_limit]", "answered 503"];
     let remote = &["[slot_near_limit]", "[destination_failed]"];
     let expected = Expected { causes, remote, hint: "runbook#wal-grows", alert: "WalpostFinding" };
     site.assert_shown(&expected);

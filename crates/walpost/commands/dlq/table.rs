@@ -280,7 +280,7 @@ mod tests {
             let shown = text(Some((24, columns)));
             assert!(shown.lines().all(|line| width(line) <= columns.into()), "{shown}");
             assert_eq!(shown.matches("word").count(), 40, "{shown}");
-            assert!(shown.ends_with("word the cause"), "{shown}");
+            assert!(shown.ends_with("word the cause\n    hint: the next step"), "{shown}");
         }
     }
 

@@ -91,6 +91,8 @@ fn unreachable_timer_survives_change_of_reason() {
     recorder.sink_unreachable(Some("no answer"));
     assert_eq!(recorder.sink_outage, Some(("no answer".to_owned(), since)));
     recorder.sink_unreachable(None);
+    assert!(recorder.sink_outage.is_some(), "a probe does not end the outage of waiting events");
+    recorder.end_sink_outage(true);
     assert_eq!(recorder.sink_outage, None);
 }
 

@@ -128,7 +128,10 @@ mod tests {
     #[test]
     fn error_keeps_fields_but_omits_row_data() {
         let shown = |body| message(body).fields().to_string();
-        assert_eq!(shown(b"SERROR\0C55000\0Mlost\0Dwhy\0Hmend\0\0"), "lost (why) [SQLSTATE 55000]; hint: mend");
+        assert_eq!(
+            shown(b"SERROR\0C55000\0Mlost\0Dwhy\0Hmend\0\0"),
+            "lost (why) [SQLSTATE 55000] (the server's hint: mend)"
+        );
         assert_eq!(shown(b"C22P02\0Mno json\0DToken \"pearl\" is invalid.\0\0"), "no json [SQLSTATE 22P02]");
         assert_eq!(shown(b"Mung\xFCltig"), "ung\u{FFFD}ltig");
     }
