@@ -367,6 +367,14 @@ enum Config {
         #[arg(long)]
         without_secrets: bool,
     },
+    /// Print the settings in effect, and where each comes from; connects to nothing
+    ///
+    /// A setting comes from the file, a variable or the default. References such as ${NAME} are not expanded.
+    /// Passwords, tokens, and a webhook's path and header values are hidden.
+    Show {
+        #[command(flatten)]
+        config: ConfigFile,
+    },
     /// Print a migration that sets up the database; connects to nothing
     ///
     /// Use --short for a database's first outbox. Without it, the SQL also has the relay's own tables and functions,
@@ -501,6 +509,7 @@ fn perform_config(command: Config) -> Exit {
             commands::config_sql(&settings, &sql.setup.extras(), sql.migration())
         }),
         Config::Check { config, without_secrets } => check_config(&config.path, without_secrets),
+        Config::Show { config } => execute::show_config(&config.path),
         Config::Reference => print(&config::reference::render()),
         Config::Schema => print(&config::schema::render()),
         Config::Cli => print(&reference::render(Cli::command())),

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 #[cfg(feature = "kafka")]
-pub(crate) use kafka::{hash_without_id, read_error, topic_reader};
+pub(crate) use kafka::{foreign_headers, read_error, topic_reader};
 pub(crate) use report::{Difference, Kind, Report};
 use serde::Serialize;
 use walpost_core::record::Record;
@@ -167,7 +167,7 @@ pub(crate) fn identity(value: impl Hash + Copy) -> u128 {
     u128::from(hash((0_u8, value))) << 64 | u128::from(hash((1_u8, value)))
 }
 
-fn hash(value: impl Hash) -> u64 {
+pub(crate) fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
@@ -175,6 +175,6 @@ fn hash(value: impl Hash) -> u64 {
 
 /// Returns the topics that do not depend on a row, and those that the operator has named.
 pub(crate) fn known_topics(settings: &Settings, named: &[String]) -> Vec<String> {
-    let fixed = settings.all_outboxes().iter().filter_map(|outbox| outbox.router.only_topic());
+    let fixed = settings.all_outboxes().iter().flat_map(|outbox| outbox.router.named_topics());
     fixed.map(str::to_owned).chain(named.iter().cloned()).collect()
 }

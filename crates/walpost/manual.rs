@@ -63,6 +63,7 @@ pages! {
     "production"
     "protection"
     "rabbitmq"
+    "records"
     "redis"
     "removal"
     "repair"

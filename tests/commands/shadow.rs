@@ -80,7 +80,7 @@ fn says_why_nothing_matches_and_matches_on_another_header() {
     let (mut rig, topic) = events_rig("shadow_header");
     rig.sql(&format!("CREATE PUBLICATION {} FOR ALL TABLES", rig.database.name()));
     let compare = |rig: &Rig, arguments: &[&str]| compare_with(rig, &topic, "message_id", "murmur2", arguments);
-    compare(&rig, &["--wait", "3s"]).assert_said(5, &["no record matches", "--id-header message_id"]);
+    compare(&rig, &["--wait", "3s"]).assert_said(5, &["different headers", "--id-header message_id"]);
     // The consumers would lose the header.
     compare(&rig, &["--id-header", "message_id"]).assert_said(5, &["different headers"]);
     let router = [("route.topic.replacement", &*topic), ("table.fields.additional.placement", "id:header:message_id")];
@@ -140,4 +140,39 @@ fn agrees_with_debezium_only_with_matching_settings() {
         [("table.field.event.key", "type"), ("table.fields.additional.placement", "type:header:eventType")];
     compare(&route, &mismatched, "90s").assert_said(5, &["different key, headers", "key from walpost: ", "eventType="]);
     compare("elsewhere", &[], "1s").assert_said(5, &["missing … 200"]);
+}
+
+#[test]
+fn pairs_the_records_of_a_poller_that_writes_no_id() {
+    let (mut rig, topic) = events_rig("shadow_poller");
+    rig.sql(&format!("CREATE PUBLICATION {} FOR ALL TABLES", rig.database.name()));
+    rig.configure(|config| config.outbox_key("body", "{ data = '{payload}', at = 'then' }"));
+    let compare = |rig: &Rig, published: &[u32], arguments: &[&str]| {
+        let shadow = begin(rig, &[&["--events", "3", "--wait", "3s"], arguments].concat());
+        rig.sql(
+            "INSERT INTO events (aggregateid, payload)
+             SELECT 'a', json_build_object('n', n, 'email', 'ann@example.com') FROM generate_series(1, 3) AS n",
+        );
+        let partition = key_hash("murmur2", b"a").unwrap() % u32::try_from(PARTITIONS).unwrap();
+        let record = |n: &u32| Received {
+            topic: topic.clone(),
+            partition: partition.cast_signed(),
+            offset: 0,
+            key: Some(b"a".to_vec()),
+            value: Some(format!(r#"{{"at":"now","data":{{"email":"ann@example.com","n":{n}}}}}"#).into_bytes()),
+            headers: Vec::new(),
+            timestamp_ms: None,
+        };
+        produce(shared_kafka().bootstrap(), &Vec::from_iter(published.iter().map(record))).unwrap();
+        shadow.wait(LIMIT).unwrap()
+    };
+    compare(&rig, &[1, 2, 3], &[]).assert_said(5, &[r#"value at $.at from walpost: "then""#, r#"topic: "now""#]);
+    compare(&rig, &[1, 2, 3], &["--ignore-member", "at"]).assert_said(0, &["found no difference"]);
+    let ended = compare(&rig, &[1, 1, 9, 3], &["--ignore-member", "at", "--json"]);
+    assert_eq!(counts(&ended), "altered=1 duplicated=1 matching=2");
+
+    rig.configure(|config| config.outbox_key("redact", "[{ path = '$.email', action = 'mask' }]"));
+    let ended = compare(&rig, &[1, 2, 3], &["--ignore-member", "at"]);
+    ended.assert_said(5, &["value at $.data.email in the topic: (a string, hidden"]);
+    assert!(!ended.output.contains("ann@"), "{}", ended.output);
 }

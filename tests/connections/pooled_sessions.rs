@@ -68,6 +68,7 @@ const OFFLINE: &[&str] = &[
     "config metrics",
     "config reference",
     "config schema",
+    "config show",
     "config sql",
     "contract check",
     "man",

@@ -11,4 +11,5 @@ mod parity;
 mod real_libraries;
 mod redaction;
 mod registry;
+mod shapes;
 mod traces;

@@ -112,6 +112,6 @@ fn a_header_that_no_event_could_have_stops_the_start() {
     for arguments in [&["config", "check"][..], &["run"]] {
         let output = Command::new(&*WALPOST).args(arguments).current_dir(shell.directory()).output().unwrap();
         let log = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(3) && log.contains("constant_headers.authorization"), "{log}");
+        assert!(output.status.code() == Some(3) && log.contains("header authorization"), "{log}");
     }
 }

@@ -57,6 +57,8 @@ pub(crate) enum Contestant {
     CloudeventsBinary,
     /// walpost publishing CloudEvents in structured mode.
     CloudeventsStructured,
+    /// walpost wrapping the payload in a body of six members.
+    Body,
     /// walpost masking one field.
     Mask,
     /// walpost hashing one field.
@@ -138,6 +140,7 @@ impl fmt::Display for Contestant {
             Self::JsonSchema => "JSON Schema, registry",
             Self::CloudeventsBinary => "CloudEvents binary",
             Self::CloudeventsStructured => "CloudEvents structured",
+            Self::Body => "body of six members",
             Self::Mask => "redaction, mask",
             Self::Hash => "redaction, hash",
             Self::Encrypt => "redaction, encrypt",

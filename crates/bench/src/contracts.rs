@@ -66,6 +66,9 @@ const PROTOBUF: &str = r#"syntax = "proto3";
         google.protobuf.Timestamp placed_at = 10;
     }"#;
 
+const BODY: &str =
+    r#"{ id = "{id}", type = "{type}", key = "{aggregateid}", time = "{created_at}", data = "{payload}", rev = 1 }"#;
+
 /// The registry and the files that the contestants need.
 pub(crate) struct Fixtures {
     registry: StubRegistry,
@@ -98,6 +101,7 @@ impl Fixtures {
             Contestant::JsonSchema => registry("json"),
             Contestant::CloudeventsBinary => cloudevents("binary"),
             Contestant::CloudeventsStructured => cloudevents("structured"),
+            Contestant::Body => ("body", BODY.to_owned()),
             Contestant::Mask => redact("mask"),
             Contestant::Hash => redact("hash"),
             Contestant::Encrypt => redact("encrypt"),
@@ -131,7 +135,9 @@ fn number_in(contestant: Contestant, value: &[u8]) -> Option<usize> {
         // The index of the first message, and the tag of its first field.
         Contestant::Protobuf => varint(unframed()?.strip_prefix(&[0, 8])?),
         Contestant::JsonSchema => outbox::number_of(unframed()?),
-        Contestant::CloudeventsStructured => number(&serde_json::from_slice::<Value>(value).ok()?["data"]),
+        Contestant::CloudeventsStructured | Contestant::Body => {
+            number(&serde_json::from_slice::<Value>(value).ok()?["data"])
+        }
         Contestant::Mask => redacted(|email| email == "***"),
         Contestant::Hash => redacted(|email| email.len() == 64),
         Contestant::Encrypt => redacted(|email| email.starts_with("enc:v1:")),

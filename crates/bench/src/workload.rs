@@ -254,6 +254,7 @@ impl Workload {
                 Contestant::JsonSchema,
                 Contestant::CloudeventsBinary,
                 Contestant::CloudeventsStructured,
+                Contestant::Body,
                 Contestant::Mask,
                 Contestant::Hash,
                 Contestant::Encrypt,

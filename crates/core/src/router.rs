@@ -35,6 +35,8 @@ pub mod own_headers;
 mod placement;
 pub(crate) mod row_fields;
 #[doc(hidden)]
+pub mod shape;
+#[doc(hidden)]
 pub mod time_zone;
 #[doc(hidden)]
 pub mod topic;
@@ -45,7 +47,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 pub use self::binding::Binding;
-use self::binding::{Placed, Route, Slot};
+use self::binding::{BodySource, Placed, Route, Slot};
 use self::body::EnvelopeParts;
 use self::column::Column;
 pub use self::connector::Connector;
@@ -56,7 +58,7 @@ pub use self::options::{
 };
 pub use self::placement::{Placement, Target};
 use self::time_zone::TimeZone;
-use self::topic::{Rename, Routes, uses_schema};
+use self::topic::{Rename, RouteMapping, Routes, uses_schema};
 use self::transform::SharedTransform;
 use crate::connect::Value;
 use crate::diagnostics::route_error::RouteError;
@@ -103,7 +105,7 @@ impl Router {
     pub fn of_connector(options: Options, connector: Connector) -> Result<Self, Vec<OptionError>> {
         let mut errors = empty_column_errors(&options);
         errors.extend(envelope_errors(&options, &connector));
-        match Routes::new(&options, None) {
+        match Routes::new(&options, None, RouteMapping::default()) {
             Ok(routes) if errors.is_empty() => {
                 let extensions = Extensions::default();
                 let routes = Arc::new(routes);
@@ -122,9 +124,10 @@ impl Router {
     /// # Errors
     /// The `regex` or the `replacement` of the regex router is invalid.
     pub fn with_extensions(mut self, extensions: Extensions) -> Result<Self, OptionError> {
-        if extensions.regex_router != self.extensions.regex_router {
+        let mapping = &extensions.route_mapping;
+        if extensions.regex_router != self.extensions.regex_router || *mapping != self.extensions.route_mapping {
             let rename = extensions.regex_router.as_ref().map(|(regex, replacement)| Rename::new(regex, replacement));
-            let routes = Routes::new(&self.options, rename.transpose()?.map(Arc::new));
+            let routes = Routes::new(&self.options, rename.transpose()?.map(Arc::new), mapping.clone());
             self.routes = Arc::new(routes.map_err(|error| OptionError::new("replacement", error.reason))?);
         }
         Ok(Self { extensions, ..self })
@@ -163,6 +166,17 @@ impl Router {
     /// Returns the columns that the table must have, without duplicates, in the order in which the router checks them.
     #[must_use]
     pub fn required_columns(&self) -> Vec<&str> {
+        let mut names = self.required_names();
+        names.extend(self.extensions.shape.names());
+        let mut columns: Vec<&str> = names.into_iter().filter_map(|name| self.source(name).column()).collect();
+        columns.extend(self.extensions.json_fields.iter().map(|field| field.column.as_str()));
+        let mut seen = std::collections::BTreeSet::new();
+        columns.retain(|column| seen.insert(*column));
+        columns
+    }
+
+    /// Returns the columns and JSON fields that a row must have, apart from those of the shape.
+    fn required_names(&self) -> Vec<&str> {
         let options = &self.options;
         let is_required = options.table_field_additional_missing == Missing::Error;
         let additional = options.table_fields_additional_placement.iter().filter(|_| is_required);
@@ -181,19 +195,19 @@ impl Router {
         }
         columns.extend(self.transform_columns(true));
         columns.extend(self.extensions.filters.iter().map(|filter| filter.name.as_str()));
-        let mut columns: Vec<&str> = columns.into_iter().filter_map(|name| self.source(name).column()).collect();
-        columns.extend(self.extensions.json_fields.iter().map(|field| field.column.as_str()));
-        let mut seen = std::collections::BTreeSet::new();
-        columns.retain(|column| seen.insert(*column));
         columns
     }
 
     /// Returns the columns that the router reads if they exist.
     pub fn optional_columns(&self) -> impl Iterator<Item = &str> {
+        self.optional_names().filter_map(|name| self.source(name).column())
+    }
+
+    fn optional_names(&self) -> impl Iterator<Item = &str> {
         let placed = self.options.table_fields_additional_placement.iter().map(|placement| placement.column.as_str());
         let version = self.options.table_field_event_schema_version.as_deref();
         let names = placed.chain(version).chain(self.extensions.due_column.as_deref());
-        names.chain(self.transform_columns(false)).filter_map(|name| self.source(name).column())
+        names.chain(self.transform_columns(false))
     }
 
     /// Returns the topic if the options send every row to the same one.
@@ -205,6 +219,20 @@ impl Router {
         self.routes.only_topic().map(|topic| &**topic)
     }
 
+    /// Unstable. Returns the topics that the configuration names in full.
+    #[doc(hidden)]
+    pub fn named_topics(&self) -> impl Iterator<Item = &str> {
+        let listed = self.extensions.route_mapping.topics.values().map(String::as_str);
+        self.only_topic().into_iter().chain(listed)
+    }
+
+    /// Returns whether a key is parked in all topics. A route that is not listed yet may later get any topic.
+    fn parks_whole_keys(&self) -> bool {
+        self.extensions.orders_across_topics
+            || self.extensions.route_mapping.rejects_unlisted
+            || self.routes.only_topic().is_some()
+    }
+
     /// Unstable. Returns whether rows of one key with different routes never need to keep their order.
     #[doc(hidden)]
     #[must_use]
@@ -214,7 +242,7 @@ impl Router {
 
     /// Returns whether rows of one key with these routes keep their order.
     pub(crate) fn keeps_order(&self, one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
-        if one == other || self.extensions.orders_across_topics || self.routes.only_topic().is_some() {
+        if one == other || self.parks_whole_keys() {
             return true;
         }
         let topic = |route: Option<&[u8]>| self.routes.topic(route?, &mut topic::TopicCache::default()).ok();
@@ -226,8 +254,7 @@ impl Router {
     #[must_use]
     pub fn parks_together(&self, topic: &str, route: &str) -> bool {
         let own = self.routes.topic(route.as_bytes(), &mut topic::TopicCache::default());
-        let is_unknown = uses_schema(&self.options) || self.routes.only_topic().is_some();
-        self.extensions.orders_across_topics || is_unknown || own.ok().is_none_or(|own| *own == *topic)
+        self.parks_whole_keys() || uses_schema(&self.options) || own.ok().is_none_or(|own| *own == *topic)
     }
 
     /// Unstable. Returns the text with which all topics start, which may be empty.
@@ -371,9 +398,10 @@ impl Router {
             }
             Route::Fixed(topic) => (topic.as_bytes(), Arc::clone(topic)),
         };
-        let value = match body.is_plain() {
-            true => body.plain(event)?,
-            false => body.structured(event, EnvelopeParts { fields, route, version })?,
+        let value = match body {
+            BodySource::Converted(body) if body.is_plain() => body.plain(event)?,
+            BodySource::Converted(body) => body.structured(event, EnvelopeParts { fields, route, version })?,
+            BodySource::Shaped(body) => body.bytes(event)?,
         };
         Ok(Routed::Record(Record {
             identity: event.identity,
@@ -423,6 +451,11 @@ impl Placements {
                 self.headers.push(Header { name: Arc::clone(name), value });
             }
             Placed::Constant(header) => self.headers.push(header.clone()),
+            Placed::Shaped(name, slot) => {
+                if let Some(value) = present(slot)?.header(event)? {
+                    self.headers.push(Header { name: Arc::clone(name), value: Some(value) });
+                }
+            }
             Placed::Trace(index) => {
                 if let Some(Cell::Text(text)) = event.cells.get(*index) {
                     trace::add_headers(text, &mut self.headers);

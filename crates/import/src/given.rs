@@ -286,6 +286,7 @@ fn server_connector(server: Instance) -> Connector {
                     options.put(format!("{name}.converter"), value);
                 }
             }
+            Some(side) if name == format!("{side}.class") => options.put(format!("{side}.converter"), value),
             Some(side) => {
                 let rest = name.strip_prefix(side).unwrap_or_default();
                 options.put(format!("{side}.converter{rest}"), value);

@@ -28,6 +28,13 @@ pub(crate) fn rewrite(options: &mut OptionMap) -> Section {
     if !options.has("plugin.name") {
         options.put("plugin.name", "pgoutput");
     }
+    // The managed connector creates a missing topic itself, and Confluent's brokers do not by default.
+    for (name, default) in [("partitions", "1"), ("replication.factor", "3")] {
+        let option = format!("topic.creation.default.{name}");
+        if !options.has(&option) {
+            options.put(option, default);
+        }
+    }
     converter("key", "output.key.format", options, &mut undecided);
     converter("value", "output.data.format", options, &mut undecided);
     if let Some(value) = options.take("after.state.only").filter(|value| value != "false") {

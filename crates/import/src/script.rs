@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::json;
-use super::text::is_variable_name;
+use super::text::{is_secret, is_variable_name};
 
-/// Returns the connectors in a script. Shell variables become `${NAME}`, with the default that the script gives them.
+/// Returns the connectors in a script. A variable that the script sets to a constant is replaced by it. The others
+/// become `${NAME}`, with the default that the script gives them.
 ///
 /// # Errors
 /// A connector's JSON is invalid.
@@ -15,9 +16,15 @@ pub(crate) fn connectors(text: &str) -> Result<Vec<Value>, String> {
     let (commands, mut bodies) = split_here_documents(text);
     let words = words(&commands);
     bodies.extend(words.iter().cloned());
-    for (name, default) in defaults(&words) {
+    for Assignment { name, value, is_default } in assignments(&words) {
+        let reference = format!("${{{name}}}");
+        // The importer never prints a secret, such as the password in a URL.
+        if is_secret(name) || bodies.iter().any(|body| body.contains(&format!(":{reference}@"))) {
+            continue;
+        }
+        let replacement = if is_default { format!("${{{name}:-{value}}}") } else { value.to_owned() };
         for body in &mut bodies {
-            *body = body.replace(&format!("${{{name}}}"), &format!("${{{name}:-{default}}}"));
+            *body = body.replace(&reference, &replacement);
         }
     }
     let mut found: Vec<&str> = bodies.iter().filter_map(|body| json_in(body)).collect();
@@ -38,16 +45,28 @@ pub(crate) fn connectors(text: &str) -> Result<Vec<Value>, String> {
 /// The most variables that get a default, which bounds the work for a large script.
 const MAX_DEFAULTS: usize = 100;
 
+struct Assignment<'a> {
+    name: &'a str,
+    value: &'a str,
+    /// Whether the environment's value wins.
+    is_default: bool,
+}
+
 /// Returns the variables that a script sets once, to a constant, as in `A=x`, `A=${A:-x}` or `: ${A:=x}`.
-fn defaults(words: &[String]) -> Vec<(&str, &str)> {
-    let mut assigned: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+fn assignments(words: &[String]) -> Vec<Assignment<'_>> {
+    let mut assigned: BTreeMap<&str, Vec<Assignment<'_>>> = BTreeMap::new();
     for word in words.iter().map(|word| word.trim_end_matches(';')) {
         let by_expansion = word.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')?.split_once(":="));
         let Some((name, value)) = by_expansion.or(word.split_once('=')) else { continue };
         let own_default = value.strip_prefix("${").and_then(|rest| rest.strip_prefix(name)?.strip_prefix(":-"));
-        let value = own_default.and_then(|rest| rest.strip_suffix('}')).unwrap_or(value);
+        let own_default = own_default.and_then(|rest| rest.strip_suffix('}'));
+        let is_default = by_expansion.is_some() || own_default.is_some();
         if is_variable_name(name) {
-            assigned.entry(name).or_default().push(value);
+            assigned.entry(name).or_default().push(Assignment {
+                name,
+                value: own_default.unwrap_or(value),
+                is_default,
+            });
         }
     }
     let is_constant = |value: &str| {
@@ -56,11 +75,11 @@ fn defaults(words: &[String]) -> Vec<(&str, &str)> {
     };
     let mut defaults = Vec::new();
     for (name, values) in assigned {
-        if let [value] = values.as_slice()
-            && is_constant(value)
+        if let Ok([only]) = <[Assignment<'_>; 1]>::try_from(values)
+            && is_constant(only.value)
             && name.bytes().all(|byte| !byte.is_ascii_lowercase())
         {
-            defaults.push((name, *value));
+            defaults.push(only);
         }
     }
     defaults.truncate(MAX_DEFAULTS);

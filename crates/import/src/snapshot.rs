@@ -35,6 +35,12 @@ pub(crate) fn backfill(mode: &str, table: &str, timestamp_column: Option<&str>, 
     let mut order_by = timestamp_column.map(str::to_owned);
     if let Some((option, statement)) = take_statement(table, options) {
         match Selection::of(&statement) {
+            Some(_) if !reads_table(&statement, table) => section.block(
+                &option,
+                &statement,
+                "the statement reads another table or a view, and the backfill would publish every row of the outbox; \
+                 put the same condition into the key `where`.",
+            ),
             Some(selection) => {
                 section.comment(&option);
                 if let Some(condition) = &selection.condition {
@@ -63,6 +69,14 @@ fn take_statement(table: &str, options: &mut OptionMap) -> Option<(String, Strin
     let option = format!("{OVERRIDES}.{listed}");
     let statement = options.take(&option)?;
     Some((option, statement))
+}
+
+/// Returns whether a statement selects from the table, with or without its schema.
+fn reads_table(statement: &str, table: &str) -> bool {
+    let mut words = statement.split_whitespace().skip_while(|word| !word.eq_ignore_ascii_case("from"));
+    let source = words.nth(1).unwrap_or_default().trim_end_matches(';').replace('"', "");
+    let unqualified = table.rsplit('.').next().unwrap_or(table);
+    source.eq_ignore_ascii_case(table) || source.eq_ignore_ascii_case(unqualified)
 }
 
 /// The rows that a statement selects.

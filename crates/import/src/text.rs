@@ -100,7 +100,8 @@ pub(crate) fn is_secret(name: &str) -> bool {
     ];
     // A token's endpoint, file name and buffer time are not secrets.
     let is_public = ["url", "seconds", ".ms", "token.file"].iter().any(|end| name.ends_with(end));
-    let is_named = parts.iter().any(|part| compact.contains(part)) || name.ends_with("keystore.key");
+    let has_short_form = name.split(['.', '-', '_']).any(|word| ["pass", "pwd", "pw"].contains(&word));
+    let is_named = has_short_form || parts.iter().any(|part| compact.contains(part)) || name.ends_with("keystore.key");
     (is_named && !is_public) || name.contains("user.info")
 }
 

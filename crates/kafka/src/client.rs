@@ -124,6 +124,12 @@ pub(crate) fn creation_error_message(error: &KafkaError) -> String {
         KafkaError::ClientConfig(_, _, name, _) => {
             format!("[kafka_settings_refused] librdkafka rejects the value of {name}; correct it under [sink.kafka]")
         }
+        KafkaError::ClientCreation(reason) if reason.contains("asn1 encoding") || reason.contains("PKCS#12") => {
+            format!(
+                "[kafka_settings_refused] librdkafka cannot read a key or a key store: {reason}; ssl.keystore.location \
+                 needs PKCS#12 and its password. Convert a JKS file with keytool -importkeystore -deststoretype PKCS12"
+            )
+        }
         KafkaError::ClientCreation(reason) => {
             format!("[kafka_settings_refused] librdkafka rejects the [sink.kafka] settings: {reason}")
         }

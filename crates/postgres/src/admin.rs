@@ -11,6 +11,8 @@ pub mod failover;
 pub mod functions;
 pub mod inspect;
 #[doc(hidden)]
+pub mod objects;
+#[doc(hidden)]
 pub mod old_rows;
 pub mod patroni;
 pub mod preflight;

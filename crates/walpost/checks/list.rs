@@ -162,6 +162,7 @@ list! {
     servers::broker_login: Broker, Setup, [Takeover];
     servers::destination: Broker, Advice, [Check, Start];
     servers::transactions: Broker, Setup, [Check, Start], WarnsFor(&[Start]);
+    servers::envelopes: Host, Advice, [Check];
     servers::refused_events: Host, Advice, [Check];
     servers::topic_partitions: Broker, Setup, [Check, Start];
     servers::registries: Registry, Setup, [Check, Takeover];

@@ -6,6 +6,7 @@ use walpost_core::codes;
 use walpost_core::codes::Code;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::text::leading_code;
+use walpost_core::router::Target;
 use walpost_postgres::admin::functions::denied_functions;
 
 use super::{Checked, Context, User};
@@ -90,8 +91,8 @@ pub(super) async fn broker_login(context: &Context) -> Checked {
 /// Checks the sink, the topics of the rows that were tried, and those whose names do not depend on a row.
 pub(super) async fn destination(context: &Context) -> Checked {
     let settings = &context.configured;
-    let only_topics = settings.all_outboxes().iter().filter_map(|outbox| outbox.router.only_topic());
-    let mut topics: BTreeSet<String> = only_topics.map(str::to_owned).collect();
+    let named_topics = settings.all_outboxes().iter().flat_map(|outbox| outbox.router.named_topics());
+    let mut topics: BTreeSet<String> = named_topics.map(str::to_owned).collect();
     if let Some(trial) = context.trial.get() {
         topics.extend(trial.topics.iter().cloned());
     }
@@ -177,6 +178,33 @@ pub(super) async fn registries(context: &Context) -> Checked {
                 findings.push(Finding::parse(codes::REGISTRY_UNAVAILABLE, "outbox.registry", &error.to_string()));
             }
         }
+    }
+    Ok(findings)
+}
+
+/// Warns about Debezium's envelope, unless the file is meant to copy a connector.
+pub(super) async fn envelopes(context: &Context) -> Checked {
+    let settings = &context.configured;
+    let mut findings = Vec::new();
+    for outbox in settings.all_outboxes().iter().filter(|_| !settings.is_imported) {
+        let options = outbox.router.options();
+        if options.table_fields_additional_placement.iter().all(|placed| !matches!(placed.target, Target::Envelope(_)))
+        {
+            continue;
+        }
+        let message = if options.table_expand_json_payload {
+            "the placement `envelope` copies Debezium, which drops a payload's nulls and rounds its long numbers"
+        } else {
+            "the placement `envelope` copies Debezium, so the payload is not embedded as JSON"
+        };
+        let hint =
+            "unless the consumers expect Debezium's records, use [outbox.body]; see `walpost man --read records`";
+        findings.push(Finding::warning(
+            codes::ENVELOPE_CHANGES_PAYLOAD,
+            format!("outbox {}", outbox.table),
+            message,
+            hint,
+        ));
     }
     Ok(findings)
 }

@@ -128,9 +128,15 @@ pub(super) struct Shadow {
     /// How long the other relay may take to publish the last event
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     wait: Duration,
-    /// The header in which the other relay writes the event ID
+    /// The header in which the other relay writes the event ID; records without it are paired by key and value
     #[arg(long, value_name = "NAME", default_value = "id")]
     id_header: String,
+    /// Compare the values as JSON, so that white space and the order of members do not count
+    #[arg(long)]
+    as_json: bool,
+    /// Leave out this member of the values, such as sent_at or meta.sent_at; implies --as-json
+    #[arg(long, value_name = "PATH", value_delimiter = ',')]
+    ignore_member: Vec<String>,
     #[command(flatten)]
     comparison: Comparison,
 }
@@ -138,9 +144,25 @@ pub(super) struct Shadow {
 #[cfg(feature = "kafka")]
 impl Shadow {
     pub(super) fn into_options(self) -> (ConfigFile, commands::Shadow) {
-        let Self { duration, events, wait, id_header, comparison } = self;
+        let Self { duration, events, wait, id_header, as_json, ignore_member, comparison } = self;
+        let steps = |path: &String| path.trim_start_matches("$.").split('.').map(str::to_owned).collect();
+        let ignored_members: Vec<Vec<String>> = ignore_member.iter().map(steps).collect();
+        let compares_json = as_json || !ignored_members.is_empty();
         let ignored = comparison.ignored();
         let Comparison { config, topic: topics, json: is_json, .. } = comparison;
-        (config, commands::Shadow { duration, events, wait, id_header, topics, ignored, is_json })
+        (
+            config,
+            commands::Shadow {
+                duration,
+                events,
+                wait,
+                id_header,
+                topics,
+                ignored,
+                compares_json,
+                ignored_members,
+                is_json,
+            },
+        )
     }
 }

@@ -156,7 +156,18 @@ fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
 /// Loads the configuration, or prints its errors.
 pub(super) fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
     crate::hint::set_config_file(path);
-    match config::load_for(purpose, path, &Process) {
+    reported(config::load_for(purpose, path, &Process))
+}
+
+/// `walpost config show`
+pub(super) fn show_config(path: &Path) -> Exit {
+    crate::hint::set_config_file(path);
+    reported(config::show::render(path, &Process)).map_or(Exit::Configuration, |text| print(&text))
+}
+
+/// Prints why the configuration could not be loaded.
+fn reported<T>(loaded: Result<T, Error>) -> Option<T> {
+    match loaded {
         Ok(loaded) => Some(loaded),
         Err(error @ Error::Unreadable { .. }) => {
             let message = format!(

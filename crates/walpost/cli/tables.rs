@@ -14,11 +14,11 @@ use crate::{commands, destinations};
 
 #[derive(Debug, Args)]
 pub(super) struct NewConfig {
-    /// The database, as a URL or a connection string
+    /// The database, as a URL or a connection string [default: DATABASE_URL]
     ///
-    /// A password in it is used, but not printed. PGPASSWORD works too.
+    /// A password in it is used, but not printed. PGPASSWORD works too. If it names a schema, the outbox is there.
     #[arg(long, value_name = "URL", env = "WALPOST_SOURCE__URL", hide_env_values = true)]
-    url: String,
+    url: Option<String>,
     /// The outbox table [default: the only one with "outbox" in its name, or of a known library]
     #[arg(long, value_name = "SCHEMA.TABLE")]
     table: Option<String>,

@@ -45,7 +45,8 @@ use crate::output;
 /// The options of `walpost config new`.
 #[derive(Debug)]
 pub(crate) struct NewConfig {
-    pub(crate) url: String,
+    /// Without it, `DATABASE_URL` applies.
+    pub(crate) url: Option<String>,
     pub(crate) table: Option<String>,
     pub(crate) layout: Option<NewLayout>,
     pub(crate) sink: NewSink,
@@ -78,20 +79,25 @@ pub(crate) async fn config_new(options: NewConfig) -> Outcome {
 }
 
 async fn generate(options: &NewConfig) -> Result<(), SetupError> {
-    let connection = ConnectionSettings::from_url(&options.url, |name| std::env::var(name).ok());
-    let connection = connection.map_err(|error| usage(format!("--url is invalid: {error}")))?;
+    let given = options.url.clone().or_else(|| std::env::var("DATABASE_URL").ok()).filter(|url| !url.is_empty());
+    let given = given.ok_or_else(|| usage("no database is named; add --url, or set DATABASE_URL".to_owned()))?;
+    let source = if options.url.is_some() { "--url" } else { "DATABASE_URL" };
+    let connection = ConnectionSettings::from_url(&given, |name| std::env::var(name).ok());
+    let connection = connection.map_err(|error| usage(format!("{source} is invalid: {error}")))?;
     // The URL may lead to a pooler.
     let in_wal_mode = connection.clone();
     let connection = connection.stateless();
-    let url = url::without_passwords(&options.url);
-    let url = url.ok_or_else(|| usage("cannot remove the password from --url; pass it in PGPASSWORD".to_owned()))?;
-    let name = options.table.as_deref().map(choice::parse).transpose()?;
+    let url = url::without_passwords(&given);
+    let url = url.ok_or_else(|| usage(format!("cannot remove the password from {source}; pass it in PGPASSWORD")))?;
+    let schemas = url::schemas(&url);
+    let name = options.table.as_deref().map(|name| choice::parse(name, &schemas)).transpose()?;
     let sql = sql::Session::connect(&connection, STATEMENT_TIMEOUT).await?;
-    let found = choice::find(&sql, name).await?;
+    let found = choice::find(&sql, name, &schemas).await?;
     let request = Request {
         deduplicates: matches!(options.sink, NewSink::Other(_)),
         slot: slot(&sql, found.as_ref().map(|(name, _)| name)).await?,
-        has_password: url != options.url,
+        has_password: url != given,
+        schema: schemas.first().map_or("public", String::as_str),
         url: &url,
         with_backfill: options.with_backfill,
         is_polling: options.is_polling || needs_polling(&sql, &in_wal_mode).await?,

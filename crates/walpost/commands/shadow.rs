@@ -4,12 +4,15 @@
 //! behind however it ends.
 
 mod excerpt;
+mod json;
+mod pairing;
 mod partitions;
 mod tally;
 mod unmatched;
 
 use std::time::Duration;
 
+use excerpt::Excerpts;
 use tally::Tally;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, timeout};
@@ -45,6 +48,9 @@ pub(crate) struct Shadow {
     pub(crate) id_header: String,
     pub(crate) topics: Vec<String>,
     pub(crate) ignored: Ignored,
+    /// Whether values are compared as JSON, and the path of each member that is left out of them.
+    pub(crate) compares_json: bool,
+    pub(crate) ignored_members: Vec<Vec<String>>,
     pub(crate) is_json: bool,
 }
 
@@ -63,7 +69,9 @@ pub(crate) async fn shadow(settings: Settings, options: Shadow) -> Outcome {
         report.print();
         match report.total() {
             0 if events == 0 => {}
-            0 if options.ignored != Ignored::default() => report!("found no difference, apart from the ignored ones"),
+            0 if options.ignored != Ignored::default() || !options.ignored_members.is_empty() => {
+                report!("found no difference, apart from the ignored ones");
+            }
             0 => report!("walpost would have published the same records"),
             total => report!("found {}", counted(total, "difference")),
         }
@@ -80,7 +88,8 @@ async fn watch<'a>(settings: &Settings, options: &'a Shadow) -> Result<Tally<'a>
     let slot = preview::new_slot(&sql, settings, remedy).await?;
     let partitioner = settings.kafka().map_or("", partitioner_name);
     let topics = compare::known_topics(settings, &options.topics);
-    let tally = Tally::new(repair::now(&sql).await?, topics, options, partitioner);
+    let hides_values = settings.pipelines().any(|(_, pipeline)| pipeline.redactor.is_some());
+    let tally = Tally::new(repair::now(&sql).await?, topics, Excerpts { options, hides_values }, partitioner);
     let preview = Preview::new(settings.all_outboxes().clone());
     let mut watcher = Watcher { sql, slot, preview, reader, tally, limit: options.events };
     let mut stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;

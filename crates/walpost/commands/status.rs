@@ -87,7 +87,12 @@ pub(crate) async fn status_with(settings: Settings, format: StatusFormat, detail
     status.problems.add_relay(&status.relay, context.observer().is_none());
     status.add_delivery(&context).await;
     match format {
-        StatusFormat::Table => report::print(&settings, &status, detail),
+        StatusFormat::Table => {
+            report::print(&settings, &status, detail);
+            if detail == Detail::Full && status.source.is_some() {
+                details::print_objects(&context).await;
+            }
+        }
         StatusFormat::Json => json::print(&settings, &status),
     }
     Ok(if status.problems.is_healthy() { Exit::Success } else { Exit::Unwell })

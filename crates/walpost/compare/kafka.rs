@@ -3,7 +3,7 @@
 use walpost_core::diagnostics::failure::chain;
 use walpost_kafka::{Consumed, ReadError, TopicReader};
 
-use super::{Fingerprint, Header, ID_HEADER, comparable, hash, hashes, header, identity};
+use super::{Fingerprint, Header, ID_HEADER, comparable, hashes, header, identity};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
@@ -25,11 +25,12 @@ impl Fingerprint {
     }
 }
 
-/// Returns the hash that a record's headers would have without `id`.
-pub(crate) fn hash_without_id(headers: &[Header<'_>]) -> u64 {
+/// Returns the headers that a relay other than walpost and Debezium can have, in the order of their names.
+pub(crate) fn foreign_headers<'a>(headers: &[Header<'a>]) -> Vec<Header<'a>> {
     let mut headers = comparable(headers);
-    headers.retain(|(name, _)| *name != ID_HEADER);
-    hash(headers)
+    headers.retain(|(name, _)| *name != ID_HEADER && !name.trim_start_matches('_').starts_with("walpost"));
+    headers.sort_by_key(|(name, _)| *name);
+    headers
 }
 
 /// Returns a reader for the sink's topics.

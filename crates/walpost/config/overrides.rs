@@ -129,6 +129,11 @@ impl Overrides {
         }
     }
 
+    /// Returns the name of the variable that has set a value.
+    pub(super) fn variable_of<T>(&self, value: &Spanned<T>) -> Option<&str> {
+        self.names.get(value.span().start.checked_sub(FIRST)?).map(String::as_str)
+    }
+
     /// Makes each finding about a variable name it.
     pub(super) fn locate(&self, mut findings: Vec<KeyFinding>) -> Vec<KeyFinding> {
         for finding in &mut findings {

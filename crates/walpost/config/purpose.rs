@@ -57,9 +57,8 @@ pub(crate) struct Omitted {
 impl Omitted {
     /// Returns the parts that have caused these errors, and that a command with this purpose does not use.
     pub(super) fn because_of(errors: &[KeyFinding], purpose: Purpose) -> Self {
-        let missing = [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE];
         let mut omitted = Self::default();
-        for error in errors.iter().filter(|error| missing.iter().any(|code| code.is_code_of(&error.reason))) {
+        for error in errors.iter().filter(|error| is_missing_secret(error)) {
             // The key of a value from a variable is followed by that variable's name.
             let key = error.key.split(" (from ").next().unwrap_or_default();
             if key.starts_with("sink.") && !purpose.uses_sink() {
@@ -124,4 +123,9 @@ impl Omitted {
             }
         }
     }
+}
+
+/// Returns whether an error is about a variable or a file that this machine lacks.
+pub(super) fn is_missing_secret(error: &KeyFinding) -> bool {
+    [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE].iter().any(|code| code.is_code_of(&error.reason))
 }

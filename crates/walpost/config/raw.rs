@@ -12,6 +12,8 @@ use toml::de::{DeTable, DeValue};
 use super::field::Field;
 use super::finding::Place;
 use super::reader::TomlReader;
+use super::template::Body;
+use super::time_format;
 use super::value::{Millis, Names, Properties, Size, Text, Value, choice};
 use crate::destinations::{self, SinkType};
 
@@ -259,8 +261,27 @@ section! {
         ///   `causation_id` become headers if they exist.
         layout: Option<Layout> = None, "\"walpost\"" | "\"debezium\"";
         /// The topic of the events, by default `outbox.event.{route}`. `{route}` stands for the value in
-        /// `route_column`, and `{schema}` for the table's schema. The router calls it `route.topic.replacement`.
+        /// `route_column`, `{route|lower}` for that in lower case, and `{schema}` for the table's schema. The router
+        /// calls it `route.topic.replacement`.
         topic: Option<Text> = None, "\"orders\"" | "\"shop.{route}\"";
+        /// The topic of each route, as `route = "topic"`. Several routes may share a topic. A route that is not listed
+        /// goes to `topic`. If that is not set, its row becomes a dead letter. See `docs/records.md`.
+        topics: Properties<true> = Properties::default(), "{ order = \"orders\" }" | "{ order = \"sales\" }";
+        /// The members of a JSON object that becomes the value. Each is a constant, a nested section, or one
+        /// placeholder for a column or a JSON field: `"{name}"`. `"{name|text}"` makes a string of it, and
+        /// `"{name|optional}"` leaves out NULL. The payload is embedded unchanged, and a NULL payload stays a
+        /// tombstone. See `docs/records.md`.
+        body: Body = Body::default(), "{ id = \"{id}\", data = \"{payload}\" }" | "{ data = \"{payload}\" }";
+        /// Whether the value has the payload's own members, followed by those of `body`. A member of `body` replaces
+        /// the payload's member of that name.
+        merge_payload: bool = false, "true" | "false";
+        /// Further headers, each as a constant or one placeholder, as in `body`. NULL gives no header.
+        headers: Properties<true> = Properties::default(),
+            "{ x-region = \"{region}\" }" | "{ source = \"billing\" }";
+        /// How `body` and `headers` write a `timestamp` or `timestamptz`, in the syntax of `strftime`. The time is in
+        /// UTC. `%.3f` is a point and three decimals, which are cut off and not rounded. `%.f` has no trailing zeros.
+        time_format: Text = Text::from(time_format::DEFAULT),
+            "\"%Y-%m-%dT%H:%M:%S%.3fZ\"" | "\"%Y-%m-%d %H:%M:%S\"";
         /// The column for the `id` header, by which consumers detect duplicates. Defaults to `id`, or to `message_id`
         /// with the layout `walpost`. The router calls it `table.field.event.id`.
         id_column: Option<Text> = None, "\"event_id\"" | "\"uuid\"";
@@ -290,8 +311,8 @@ section! {
         time_column: Option<Text> = None, "\"created_at\"" | "\"occurred_at\"";
         /// The IANA name of the zone in which the table's columns of type `timestamp` (without time zone) are written.
         /// `DEFAULT now()` writes the writer's local time there. The zone applies to the record timestamp, to the age
-        /// of rows, and to the times of poll mode. Without it, these columns count as UTC, as in Debezium. Keys,
-        /// headers and envelope fields never change.
+        /// of rows, and to the times of poll mode. It also applies to the placeholders of `body` and `headers`, but
+        /// not to keys or Debezium's placements. Without it, these columns count as UTC, as in Debezium.
         time_zone: Option<Text> = None, "\"Europe/Berlin\"" | "\"UTC\"";
         /// The column that holds an event's type, for filters, contracts, registry subjects and CloudEvents. Defaults
         /// to `type`, or to `event_type` with the layout `walpost`.
@@ -321,7 +342,7 @@ section! {
         /// The name of this outbox's function in the schema `walpost`, which `init --with-enqueue` creates. It must
         /// start with `enqueue`. Set it if the database has several outboxes.
         enqueue_function: Option<Text> = None, "\"enqueue_invoice\"" | "\"enqueue_order\"";
-        /// Headers that every record of this outbox gets, each as `name = "text"`.
+        /// Headers that every record of this outbox gets, each as `name = "text"`. `headers` can do the same.
         constant_headers: Properties<true> = Properties::default(),
             "{ source = \"shop\" }" | "{ source = \"billing\" }";
         /// Values from inside a `json`, `jsonb`, `text` or `bytea` column, each as `name = "column:$.path"`. The router

@@ -48,6 +48,8 @@ pub struct Settings {
     source: Source,
     outboxes: OutboxList,
     is_polling: bool,
+    /// Whether the file is meant to give the records of a Debezium connector.
+    pub(crate) is_imported: bool,
     poll: poll::Options,
     checkpoint: Checkpoint,
     /// If there is a `destination`, this is a placeholder, which the public loaders never return.

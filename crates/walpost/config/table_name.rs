@@ -16,7 +16,7 @@ const DEFAULT_SCHEMA: &str = "public";
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Parsed {
     pub(crate) name: TableName,
-    pub(super) has_schema: bool,
+    pub(crate) has_schema: bool,
 }
 
 /// Parses `table`, `schema.table` or `"Schema"."Table"`.

@@ -7,6 +7,7 @@ mod errors;
 mod keys;
 mod outboxes;
 mod overrides;
+mod shapes;
 mod spellings;
 
 use std::time::Duration;

@@ -224,6 +224,7 @@ impl Handler {
         } else {
             body["relay"] = json!(&*self.about.relay);
             body["slot"] = json!(&*self.about.slot);
+            body["version"] = json!(env!("CARGO_PKG_VERSION"));
             body["behind_seconds"] = json!(facts.behind_seconds());
             body["events_per_second"] = json!(self.history().recent_rate());
             body["pending_events"] = json!(facts.pending_events());

@@ -23,6 +23,11 @@ section! {
     PAYLOAD_LARGE_OBJECT = "payload_large_object":
         "The payload column refers to a large object, which walpost cannot read. Store the payload in the row.";
     JSON_FIELD_UNMATCHED = "json_field_unmatched": "No tried row has a JSON field, or some lack the key. Check its path.";
+    ROWS_WITHOUT_KEY = "rows_without_key": "Some of the newest rows have no key, and so no order.";
+    ENVELOPE_CHANGES_PAYLOAD = "envelope_changes_payload":
+        "The `envelope` placement copies Debezium, which can change a payload. Use [`[outbox.body]`](records.md).";
+    PLACEHOLDER_INVALID = "placeholder_invalid":
+        "A value in `[outbox.body]` or `[outbox.headers]` is neither a constant nor [one placeholder](records.md).";
     JSON_FIELD_SYNTAX = "json_field_syntax": "A JSON field is not written as `column:$.path`, or selects several values.";
     JSON_FIELD_REDACTED = "json_field_redacted": "A JSON field would publish a value that a rule redacts.";
     JSON_FUNCTION_MISSING = "json_function_missing" (Lasting):

@@ -24,6 +24,7 @@ section! {
         "Rows are deleted from the outbox. The stream has them, but a fill would not.";
     ROWS_FILTERED = "rows_filtered": "The [filters](outboxes.md#filters) exclude rows, which this relay never publishes.";
     ROUTE_NULL = "route_null": "The route column is NULL.";
+    ROUTE_UNLISTED = "route_unlisted": "`[outbox.topics]` does not list the row's route. Add it, or set `topic`.";
     ROUTE_REGEX_FAILED = "route_regex_failed": "`route.topic.regex` or its replacement failed on a value.";
     VALUE_MISSING = "value_missing": "A column's value did not arrive as text.";
     VALUE_UNREADABLE = "value_unreadable": "A column's value cannot be parsed or represented.";
@@ -75,7 +76,9 @@ section! {
     CONTRACT_FIELD_REQUIRED = "contract_field_required":
         "A new schema requires a field that the old one did not require.";
     CONTRACT_FIELD_OPTIONAL = "contract_field_optional": "A new schema no longer requires a field.";
-    PAYLOAD_NOT_JSON = "payload_not_json": "A payload that must be validated, redacted or encoded is not valid JSON.";
+    PAYLOAD_NOT_JSON = "payload_not_json":
+        "A payload that must be validated, redacted, encoded or embedded in a body is not valid JSON. `merge_payload` \
+         needs an object.";
     PAYLOAD_TOO_LARGE = "payload_too_large":
         "Such a payload exceeds [a limit](contracts.md#limits) on its size or nesting.";
     REDACTION_FAILED = "redaction_failed": "The payload has another shape than a rule's path expects.";

@@ -1,8 +1,11 @@
 //! Resolves the configured column names against a relation once, so that rows need no lookup by name.
 
+mod shaped;
+
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use self::shaped::ShapeBinder;
 use super::Router;
 use super::body::{Body, EnvelopeField};
 use super::checks::ValueChecks;
@@ -14,6 +17,7 @@ use super::extraction::Extraction;
 use super::filter::{BoundFilter, Filter};
 use super::options::{Missing, Options};
 use super::placement::Target;
+use super::shape::{ShapedBody, ShapedCell};
 use super::time_zone::TimeZone;
 use super::topic::{Routes, TopicCache, uses_schema};
 use super::transform::{AttributeColumns, Columns};
@@ -38,7 +42,7 @@ pub struct Binding {
     /// The sources of the columns that are appended to each row, if there are any.
     pub(super) extractions: Option<Arc<[Extraction]>>,
     pub(super) filters: Vec<BoundFilter>,
-    pub(super) body: Slot<Body>,
+    pub(super) body: Slot<BodySource>,
     pub(super) timestamp: Option<Slot<Column>>,
     /// The column with a scheduled row's due time, if the relation has it.
     pub(super) due: Option<Column>,
@@ -64,6 +68,14 @@ pub struct Binding {
 /// A resolved role, or the error that every row will get.
 pub(super) type Slot<T> = Result<T, RowError>;
 
+/// How a row's value is built.
+#[derive(Debug)]
+pub(super) enum BodySource {
+    /// From the payload, as in Debezium.
+    Converted(Box<Body>),
+    Shaped(Box<ShapedBody>),
+}
+
 /// How a row's topic is chosen.
 #[derive(Debug)]
 pub(super) enum Route {
@@ -81,6 +93,8 @@ pub(super) enum Placed {
     /// The event's type, which no converter changes.
     Type(Arc<str>, Slot<Column>),
     Constant(Header),
+    /// A header of `[outbox.headers]`, which NULL leaves out.
+    Shaped(Arc<str>, Slot<ShapedCell>),
     /// The index of the column with a trace context.
     Trace(usize),
     /// The index of the trace column, if its baggage is passed on.
@@ -99,10 +113,10 @@ impl Binding {
     }
 
     pub(super) fn new(router: &Router, relation: &Relation<'_>, description: &Description) -> Self {
-        if !router.appends_columns() {
-            return Self::of_columns(router, relation, description);
-        }
         let finder = Finder::new(relation, description, router);
+        if !router.appends_columns() {
+            return Self::of_columns(router, relation, description, &finder);
+        }
         let mut appended = Vec::new();
         let mut extractions = Vec::new();
         if router.extensions.is_keyless {
@@ -111,7 +125,11 @@ impl Binding {
         }
         for field in &router.extensions.json_fields {
             appended.push(&field.name);
-            extractions.push(Extraction::Json(finder.typed(&field.column, Role::DOCUMENT), field.clone()));
+            if router.is_only_in_shape(&field.name) {
+                extractions.push(Extraction::Null);
+            } else {
+                extractions.push(Extraction::Json(finder.typed(&field.column, Role::DOCUMENT), field.clone()));
+            }
         }
         let Relation { id, namespace, name, replica_identity, .. } = *relation;
         let columns = relation.columns.iter().map(|column| pgoutput::Column { ..*column }).collect();
@@ -123,10 +141,16 @@ impl Binding {
         extended.columns.extend(appended.iter().copied().map(text_column));
         let mut description = description.clone();
         description.columns.retain(|column| !appended.contains(&column.name.as_str()));
-        Self { extractions: Some(extractions.into()), ..Self::of_columns(router, &extended, &description) }
+        Self { extractions: Some(extractions.into()), ..Self::of_columns(router, &extended, &description, &finder) }
     }
 
-    fn of_columns(router: &Router, relation: &Relation<'_>, description: &Description) -> Self {
+    /// `documents` finds the table's own columns, without the appended ones.
+    fn of_columns(
+        router: &Router,
+        relation: &Relation<'_>,
+        description: &Description,
+        documents: &Finder<'_, '_>,
+    ) -> Self {
         let Router { options, connector, extensions, routes, transform } = router;
         let finder = Finder::new(relation, description, router);
         let mut placed = vec![Placed::Header(Arc::from("id"), finder.header(&options.table_field_event_id, Role::ID))];
@@ -139,6 +163,8 @@ impl Binding {
         for (name, value) in &extensions.constant_headers {
             placed.push(Placed::Constant(Header { name: Arc::from(name.as_str()), value: Some(value.clone().into()) }));
         }
+        let shape = ShapeBinder { router, finder: &finder, documents };
+        placed.extend(shape.headers());
         if extensions.has_type_header {
             let column = finder.find(&extensions.type_column, Role::EVENT_TYPE).map(|(column, _)| column);
             placed.push(Placed::Type(Arc::from(super::own_headers::TYPE_HEADER), column));
@@ -154,6 +180,10 @@ impl Binding {
             Placed::Envelope(Ok(field)) => Some(field),
             _ => None,
         });
+        let body = match &extensions.shape.body {
+            Some(members) => shape.body(members).map(|body| BodySource::Shaped(Box::new(body))),
+            None => finder.body(options, fields).map(|body| BodySource::Converted(Box::new(body))),
+        };
         let is_enveloped = options.is_enveloped();
         let version = if is_enveloped { options.table_field_event_schema_version.as_ref() } else { None };
         let streamed = || TableName { schema: relation.namespace.to_owned(), table: relation.name.to_owned() };
@@ -167,7 +197,7 @@ impl Binding {
             width: relation.columns.len(),
             extractions: None,
             filters: extensions.filters.iter().map(|filter| finder.filter(filter)).collect(),
-            body: finder.body(options, fields),
+            body,
             timestamp: options.table_field_event_timestamp.as_ref().map(|name| finder.typed(name, Role::TIMESTAMP)),
             due: extensions.due_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok()),
             ignored_schedule: extensions
@@ -226,6 +256,7 @@ impl Placed {
             Self::Header(_, slot) => slot.as_ref().err(),
             Self::Headers(slot) | Self::Type(_, slot) | Self::Partition(slot) => slot.as_ref().err(),
             Self::Constant(_) | Self::Trace(_) | Self::Baggage(_) => None,
+            Self::Shaped(_, slot) => slot.as_ref().err(),
             Self::Envelope(slot) => slot.as_ref().err(),
         }
     }

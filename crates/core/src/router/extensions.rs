@@ -75,4 +75,10 @@ pub struct Extensions {
     /// Unstable. Only the rows that pass all these filters are published.
     #[doc(hidden)]
     pub filters: Vec<super::filter::Filter>,
+    /// Unstable. The body and the headers that the configuration defines.
+    #[doc(hidden)]
+    pub shape: super::shape::Shape,
+    /// Unstable. What happens to a route before the router's replacement gets it.
+    #[doc(hidden)]
+    pub route_mapping: super::topic::RouteMapping,
 }

@@ -15,7 +15,7 @@ use crate::protocol::pgoutput::Cell;
 #[derive(Debug)]
 pub(super) enum Extraction {
     Json(Slot<Column>, JsonField),
-    /// The key of an outbox that has none.
+    /// The key of an outbox that has none, or a field that only the shape reads.
     Null,
 }
 
@@ -38,6 +38,15 @@ impl Router {
         let containers = [&self.extensions.headers_column, &self.extensions.trace_column];
         name == self.options.table_field_event_payload
             || containers.iter().any(|column| column.as_deref() == Some(name))
+    }
+
+    /// Unstable. Returns whether only `[outbox.body]` or `[outbox.headers]` uses a name. They read a JSON field from
+    /// its document themselves, so it may have any JSON type.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_only_in_shape(&self, name: &str) -> bool {
+        let is_used_otherwise = self.required_names().contains(&name) || self.optional_names().any(|used| used == name);
+        self.extensions.shape.names().contains(&name) && !is_used_otherwise
     }
 
     pub(crate) fn appends_columns(&self) -> bool {

@@ -119,23 +119,38 @@ impl JsonField {
         if document.trim_ascii().is_empty() {
             return Ok(Found::Blank);
         }
-        let mut value: &RawValue = serde_json::from_slice(document).map_err(|_| Malformed)?;
-        for step in &self.steps {
-            if !is_container(value) {
-                return Ok(Found::Nothing);
-            }
-            let mut parser = serde_json::Deserializer::from_str(value.get());
-            match parser.deserialize_any(Step(step)).map_err(|_| Malformed)? {
-                Some(child) => value = child,
-                None => return Ok(Found::Nothing),
-            }
-        }
+        let Some(value) = self.find(document)? else { return Ok(Found::Nothing) };
         let json = value.get();
         if is_container(value) {
             return Ok(Found::Container(json.as_bytes().into()));
         }
         let text = crate::util::json_object::value_of(json).map_err(|_| Malformed)?;
         Ok(text.map_or(Found::Null, Found::Scalar))
+    }
+
+    /// Returns the field's JSON text as it was written, given the text of its column.
+    pub(super) fn read_json(&self, text: &[u8]) -> Result<Option<String>, Malformed> {
+        let decoded = if text.starts_with(b"\\x") { Some(parse_bytea(text).map_err(|_| Malformed)?) } else { None };
+        let document = decoded.as_deref().unwrap_or(text);
+        if document.trim_ascii().is_empty() {
+            return Ok(None);
+        }
+        Ok(self.find(document)?.map(|value| value.get().to_owned()))
+    }
+
+    fn find<'a>(&self, document: &'a [u8]) -> Result<Option<&'a RawValue>, Malformed> {
+        let mut value: &RawValue = serde_json::from_slice(document).map_err(|_| Malformed)?;
+        for step in &self.steps {
+            if !is_container(value) {
+                return Ok(None);
+            }
+            let mut parser = serde_json::Deserializer::from_str(value.get());
+            match parser.deserialize_any(Step(step)).map_err(|_| Malformed)? {
+                Some(child) => value = child,
+                None => return Ok(None),
+            }
+        }
+        Ok(Some(value))
     }
 }
 

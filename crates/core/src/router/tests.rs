@@ -5,6 +5,7 @@ mod envelopes;
 mod errors;
 mod extensions;
 mod records;
+mod shapes;
 mod topics;
 
 use bytes::Bytes;

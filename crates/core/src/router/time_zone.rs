@@ -45,6 +45,13 @@ impl TimeZone {
         let [first, last] = self.rules.unix_micros(local_micros);
         if last <= seen_at.unix_micros().saturating_add(CLOCK_SKEW_MICROS) { last } else { first }
     }
+
+    /// Converts a local time as PostgreSQL does: one that occurs twice is always the later one. So the result does not
+    /// depend on when the row is read.
+    pub(super) fn latest_unix_micros(&self, local_micros: i64) -> i64 {
+        let [_, last] = self.rules.unix_micros(local_micros);
+        last
+    }
 }
 
 impl PartialEq for TimeZone {

@@ -20,6 +20,25 @@ pub fn uses_schema(options: &Options) -> bool {
     options.route_topic_replacement.contains(SCHEMA) && !options.route_topic_regex.contains("(?<schema>")
 }
 
+/// `[outbox.topics]` and `{route|lower}`. With either, several routes can share a topic.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RouteMapping {
+    /// The topic of each listed route.
+    pub topics: BTreeMap<String, String>,
+    /// Whether a route that is not listed has no topic.
+    pub rejects_unlisted: bool,
+    /// Whether a route that is not listed goes into its topic in lower case.
+    pub lowers_case: bool,
+}
+
+impl RouteMapping {
+    /// Returns whether it leaves every route as it is.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
 /// A compiled `RegexRouter`, which renames a routed topic.
 #[derive(Debug)]
 pub(super) struct Rename {
@@ -51,6 +70,7 @@ impl Rename {
 #[derive(Debug)]
 pub(super) struct Routes {
     rename: Option<Arc<Rename>>,
+    mapping: RouteMapping,
     pattern: Pattern,
     /// If the replacement is invalid, values that match the pattern fail with this message. Other values still route.
     replacement: Result<Replacement, String>,
@@ -64,16 +84,25 @@ pub(super) struct Routes {
 impl Routes {
     /// Compiles the routes. A sample name stands in for the schema, so they are valid for routing only if the topic
     /// does not [use the schema](uses_schema).
-    pub(super) fn new(options: &Options, rename: Option<Arc<Rename>>) -> Result<Self, OptionError> {
-        Self::compile(options, rename, "schema")
+    pub(super) fn new(
+        options: &Options,
+        rename: Option<Arc<Rename>>,
+        mapping: RouteMapping,
+    ) -> Result<Self, OptionError> {
+        Self::compile(options, rename, mapping, "schema")
     }
 
     /// Returns the routes for the tables of one schema.
     pub(super) fn for_schema(&self, options: &Options, schema: &str) -> Result<Self, OptionError> {
-        Self::compile(options, self.rename.clone(), schema)
+        Self::compile(options, self.rename.clone(), self.mapping.clone(), schema)
     }
 
-    fn compile(options: &Options, rename: Option<Arc<Rename>>, schema: &str) -> Result<Self, OptionError> {
+    fn compile(
+        options: &Options,
+        rename: Option<Arc<Rename>>,
+        mapping: RouteMapping,
+        schema: &str,
+    ) -> Result<Self, OptionError> {
         let literal = schema.replace('\\', r"\\").replace('$', r"\$");
         let text = &options.route_topic_replacement;
         let text = if uses_schema(options) { text.replace(SCHEMA, &literal) } else { text.clone() };
@@ -90,7 +119,7 @@ impl Routes {
         }
         let is_default = options.route_topic_regex == DEFAULT_REGEX;
         let fixed = match &replacement {
-            Ok(replacement) if is_default => replacement.fixed(),
+            Ok(replacement) if is_default && mapping.topics.is_empty() => replacement.fixed(),
             _ => None,
         };
         let fixed = fixed.and_then(|topic| renamed(rename.as_deref(), topic.to_owned()).ok());
@@ -102,7 +131,7 @@ impl Routes {
             }
             None => None,
         };
-        Ok(Self { rename, pattern, replacement, is_default, only })
+        Ok(Self { rename, mapping, pattern, replacement, is_default, only })
     }
 
     /// Returns the topic if the options send every value to the same one.
@@ -112,7 +141,7 @@ impl Routes {
 
     /// Returns whether each value is certain to have a topic of its own.
     pub(super) fn has_distinct_topics(&self) -> bool {
-        self.is_default && self.rename.is_none() && self.only.is_none()
+        self.is_default && self.rename.is_none() && self.only.is_none() && self.mapping.is_empty()
     }
 
     /// Returns a warning if the replacement is invalid. `new` allows that when the pattern matches only some values.
@@ -122,6 +151,18 @@ impl Routes {
             "route.topic.replacement is invalid, so a row that matches route.topic.regex will have no topic and will \
              stop the relay: {reason}"
         ))
+    }
+
+    fn mapped_name(&self, route: &str) -> Result<String, String> {
+        match self.mapping.topics.get(route) {
+            Some(topic) => Ok(topic.clone()),
+            None if self.mapping.rejects_unlisted => {
+                let value = if is_quotable(route) { format!("the value {route:?}") } else { "a value".to_owned() };
+                Err(format!("[route_unlisted] has {value}, which [outbox.topics] does not list; add it there"))
+            }
+            None if self.mapping.lowers_case => self.name(&route.to_ascii_lowercase()),
+            None => self.name(route),
+        }
     }
 
     /// Computes the topic name as Kafka's `RegexRouter` does. If the whole value matches, the *first* match in it is
@@ -169,7 +210,7 @@ impl Routes {
         }
         let text = std::str::from_utf8(value)
             .map_err(|_| "[topic_name_invalid] is not valid UTF-8, so the row has no topic")?;
-        let topic = renamed(self.rename.as_deref(), self.name(text)?)?;
+        let topic = renamed(self.rename.as_deref(), self.mapped_name(text)?)?;
         match topic_name::broken_rule(&topic) {
             None => Ok(cache.insert(value, topic)),
             Some(rule) => Err(format!("[topic_name_invalid] routes the row to {}: {rule}", invalid_topic(&topic))),
@@ -244,7 +285,7 @@ mod tests {
             route_topic_replacement: replacement.to_owned(),
             ..Options::default()
         };
-        Routes::new(&options, None).unwrap()
+        Routes::new(&options, None, super::RouteMapping::default()).unwrap()
     }
 
     #[test]
@@ -285,7 +326,10 @@ mod tests {
                 route_topic_replacement: "t.${nobody}".to_owned(),
                 ..Options::default()
             };
-            assert!(Routes::new(&options, None).is_err(), "{regex} matches every value");
+            assert!(
+                Routes::new(&options, None, super::RouteMapping::default()).is_err(),
+                "{regex} matches every value"
+            );
         }
     }
 

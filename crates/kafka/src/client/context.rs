@@ -207,7 +207,13 @@ impl Context {
             return Some(format!("[kafka_token_unavailable] cannot log in to Kafka at {servers}: {cause}"));
         }
         let cause = connectivity.rejection.as_ref()?;
-        let remedy = "correct sasl.* or ssl.* under [sink.kafka], or the user's credentials on the brokers";
+        // OpenSSL has one error for an unknown CA and a wrong host name.
+        let remedy = if cause.contains("certificate verify failed") {
+            "set ssl.ca.location to the brokers' CA, and use a host name that their certificates have. Setting \
+             ssl.endpoint.identification.algorithm to none skips only the check of that name"
+        } else {
+            "correct sasl.* or ssl.* under [sink.kafka], or the user's credentials on the brokers"
+        };
         Some(format!("[kafka_login_failed] cannot log in to Kafka at {servers}: {cause}; {remedy}"))
     }
 

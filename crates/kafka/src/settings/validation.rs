@@ -152,6 +152,11 @@ fn guarantee_error(name: &str, value: &str) -> Option<String> {
 
 /// Has librdkafka validate the property on its own.
 fn librdkafka_error(name: &str, value: &str) -> Option<String> {
+    if name == "ssl.endpoint.identification.algorithm" && value.is_empty() {
+        return Some(
+            "librdkafka rejects an empty value; to skip the check of the host name, set it to none".to_owned(),
+        );
+    }
     let mut config = ClientConfig::new();
     config.set(name, value);
     match config.create_native_config() {

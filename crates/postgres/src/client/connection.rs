@@ -459,7 +459,10 @@ pub enum SettingsError {
     #[error("no user is specified; write postgres://user@host/database or set PGUSER")]
     NoUser,
     /// A client certificate is configured without its key, or a key without its certificate.
-    #[error("only one of sslcert and sslkey is set; set both")]
+    #[error(
+        "only one of sslcert and sslkey is set; set both for a client certificate. If the file is the server's CA, as \
+         in Prisma's sslcert, name it sslrootcert"
+    )]
     HalfClientCertificate,
     /// The password file cannot be read.
     #[error("cannot read the password file {}; correct PGPASSFILE or make the file readable", .path.display())]

@@ -16,19 +16,31 @@ use walpost_import::tables;
 /// Parts of the names of tables that have the columns of a library's outbox, but another purpose.
 const NOT_OUTBOXES: [&str; 3] = ["inbox", "received", "archive"];
 
-/// Parses the value of `--table`.
-pub(super) fn parse(name: &str) -> Result<TableName, CommandError> {
+/// Parses the value of `--table`. A name without a schema is in the first of the URL's `schemas`.
+pub(super) fn parse(name: &str, schemas: &[String]) -> Result<TableName, CommandError> {
     let parsed = table_name::parse(name).map_err(|reason| usage(format!("--table is invalid: {reason}")))?;
-    Ok(parsed.name)
+    match schemas.first() {
+        Some(schema) if !parsed.has_schema => Ok(TableName { schema: schema.clone(), ..parsed.name }),
+        _ => Ok(parsed.name),
+    }
 }
 
 pub(super) fn sql_name(name: &TableName) -> String {
     tables::sql_name([name.schema.as_str(), name.table.as_str()])
 }
 
-/// Inspects the named table, or the only one that looks like an outbox. Returns `None` if there is neither.
-pub(super) async fn find(sql: &Session, name: Option<TableName>) -> Result<Option<(TableName, Table)>, SetupError> {
-    let name = if name.is_some() { name } else { choose(&discovery::tables(sql).await?)? };
+/// Inspects the named table, or the only one that looks like an outbox. Returns `None` if there is neither. If the
+/// URL names `schemas`, the tables of all others belong to other services.
+pub(super) async fn find(
+    sql: &Session,
+    mut name: Option<TableName>,
+    schemas: &[String],
+) -> Result<Option<(TableName, Table)>, SetupError> {
+    if name.is_none() {
+        let mut tables = discovery::tables(sql).await?;
+        tables.retain(|table| schemas.is_empty() || schemas.contains(&table.name.schema));
+        name = choose(&tables)?;
+    }
     let Some(name) = name else { return Ok(None) };
     let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
     let inspected = inspect::inspect_table(sql, &subject).await?;

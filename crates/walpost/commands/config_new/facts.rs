@@ -101,9 +101,9 @@ impl Facts {
         self.cells(column).iter().any(Option::is_none)
     }
 
-    /// Returns whether rows were sampled, and the column is NULL in all of them.
+    /// Returns whether rows were sampled, and the column is NULL or empty in all of them.
     pub(super) fn is_unused(&self, column: &str) -> bool {
-        self.has_nulls(column) && self.values(column).is_empty()
+        !self.cells(column).is_empty() && self.values(column).iter().all(|value| value.is_empty())
     }
 
     /// Returns the value of a column in each sampled row.

@@ -20,6 +20,8 @@ use crate::operations::rows::tables::usual_time_column;
 pub(super) struct Request<'a> {
     /// The URL without its passwords.
     pub(super) url: &'a str,
+    /// The schema of a new outbox.
+    pub(super) schema: &'a str,
     pub(super) slot: Slot,
     pub(super) has_password: bool,
     pub(super) with_backfill: bool,
@@ -133,7 +135,7 @@ pub(super) fn starter(request: &Request<'_>, chosen: Option<NewLayout>) -> Draft
     };
     let mut draft = source(request);
     draft.section("[[outbox]]", "`walpost init --with-outbox` creates this table.");
-    draft.key("table", "public.outbox");
+    draft.key("table", &walpost_import::tables::sql_name([request.schema, "outbox"]));
     if chosen.is_some() {
         draft.key("layout", name);
     }

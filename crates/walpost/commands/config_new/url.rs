@@ -1,8 +1,23 @@
-//! Removes secrets from the connection URL before it goes into the file.
+//! Reads the schemas that the connection URL names, and removes its secrets before it goes into the file.
 
+use percent_encoding::percent_decode_str;
 use walpost_postgres::ConnectionSettings;
 
 use crate::config::settings;
+
+/// Returns the schemas in which the application looks for its tables, if its URL names them.
+pub(super) fn schemas(url: &str) -> Vec<String> {
+    const PARAMETER: &str = r"(?:[?&\s=+]|-c|--)(schema|currentSchema|search_path|schema_search_path)='?([^&\s']+)";
+    let url = percent_decode_str(url).decode_utf8_lossy().replace(", ", ",");
+    let found = fancy_regex::Regex::new(PARAMETER).ok().and_then(|pattern| pattern.captures(url.as_str()).ok()?);
+    let Some(found) = found else { return Vec::new() };
+    // Prisma takes one name as it is, and the others a search path.
+    if &found[1] == "schema" {
+        return vec![found[2].to_owned()];
+    }
+    let name = |text: &str| if text.starts_with('"') { text.trim_matches('"').to_owned() } else { text.to_lowercase() };
+    found[2].split(',').map(name).filter(|name| !name.is_empty() && name != "$user").collect()
+}
 
 /// Removes the passwords from a URL or a connection string. Returns `None` if one remains in an unusual spelling.
 pub(super) fn without_passwords(url: &str) -> Option<String> {
@@ -36,5 +51,18 @@ mod tests {
             assert_eq!(without_passwords(url).unwrap(), expected);
         }
         assert_eq!(without_passwords("postgres://u@h/db?pass%77ord=p"), None);
+    }
+
+    #[test]
+    fn finds_the_schemas_of_each_driver() {
+        for (url, expected) in [
+            ("postgres://h/d", ""),
+            ("postgres://h/d?sslmode=require&schema=Billing", "Billing"),
+            ("jdbc:postgresql://h/d?currentSchema=Billing,public", "billing public"),
+            ("postgres://h/d?options=-c%20search_path%3D%22$user%22,%22Billing%22", "Billing"),
+            ("host=h options=-csearch_path=billing", "billing"),
+        ] {
+            assert_eq!(super::schemas(url).join(" "), expected, "{url}");
+        }
     }
 }

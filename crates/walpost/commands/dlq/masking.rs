@@ -69,10 +69,12 @@ impl<'a> Masking<'a> {
 
     fn becomes_redacted_header(self, column: &str) -> bool {
         let placements = &self.router.options().table_fields_additional_placement;
-        placements.iter().any(|placed| match &placed.target {
+        let is_placed = placements.iter().any(|placed| match &placed.target {
             Target::Header(header) => placed.column == column && self.redactor.redacts_header(header),
             _ => false,
-        })
+        });
+        let mut shaped = self.router.extensions().shape.headers.iter();
+        is_placed || shaped.any(|(header, source)| source.name == column && self.redactor.redacts_header(header))
     }
 
     fn holds_headers(self, column: &str) -> bool {

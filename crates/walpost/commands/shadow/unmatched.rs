@@ -49,6 +49,16 @@ impl Samples {
         format!("no record matches an event: {cause}")
     }
 
+    /// Says how records without the ID header were paired, and names a header that would be more exact.
+    pub(super) fn explain_pairing(&self, expectation: &Expectation<'_>) -> String {
+        let id_header = expectation.id_header;
+        let note = format!("records without the header {id_header:?} were paired by their topic, key and value");
+        match self.misplaced_id(expectation) {
+            Some(cause) => format!("{note}; it seems that {cause}"),
+            None => note,
+        }
+    }
+
     /// Looks for an event's ID on another topic, in another header, or in other quotes.
     fn misplaced_id(&self, Expectation { id_header, events, .. }: &Expectation<'_>) -> Option<String> {
         let unquoted: BTreeMap<&str, (&str, &str)> =
@@ -89,8 +99,9 @@ impl Samples {
             let names: BTreeSet<&String> = self.0.iter().flat_map(|sample| sample.headers.keys()).collect();
             let names: Vec<&String> = names.into_iter().take(HEADERS).collect();
             return format!(
-                "the other relay's records have no header {id_header:?}, and their headers are {names:?}; name the one \
-                 with the event ID in --id-header, or make the other relay write it"
+                "the other relay's records have no header {id_header:?}, and no key or value of an event; check \
+                 key_column and [outbox.body], or name the one of their headers {names:?} that has the event ID in \
+                 --id-header"
             );
         }
         let mut new_records = self.0.iter().filter(|sample| sample.is_after_start);

@@ -1,22 +1,28 @@
-//! Prints what only `walpost status --verbose` shows: the endpoint, the instances, the slot and the checkpoint.
+//! Prints what only `walpost status --verbose` shows: the version, the endpoint, the instances, the slot, the
+//! checkpoint and the relay's objects.
 
 use indicatif::HumanBytes;
+use walpost_core::diagnostics::failure::chain;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
+use walpost_postgres::admin::objects::{self, Objects};
 
 use super::{Source, Status, dlq, poll};
 use crate::backends::factory;
-use crate::checks::Position;
+use crate::checks::{Context, Position};
 use crate::commands::dlq::printable;
 use crate::config::Settings;
 use crate::operations::monitoring::endpoint::Readiness;
+use crate::output::{self, Line, Problem};
+use crate::report::COLUMN;
 use crate::telemetry::server::wall_clock;
 
 /// Only the relay knows of some problems, such as upkeep that fails.
 const UNKNOWN: &str = ", so the relay's own findings are unknown";
 
 pub(super) fn print(settings: &Settings, status: &Status<'_>) {
+    report!("version:    {}", version(&status.relay));
     report!("endpoint:   {}", endpoint(settings, &status.relay));
     match status.source {
         Some(Source::Slot(position, dlq)) => {
@@ -26,6 +32,38 @@ pub(super) fn print(settings: &Settings, status: &Status<'_>) {
         Some(Source::Table(summary)) => poll::print(settings, summary),
         None => {}
     }
+}
+
+fn version(relay: &Readiness) -> String {
+    let own = env!("CARGO_PKG_VERSION");
+    let Readiness::Responded { response, .. } = relay else {
+        return format!("this command is walpost {own}; only the relay's HTTP port can tell its version");
+    };
+    match response["version"].as_str() {
+        Some(running) if running == own => format!("walpost {own}"),
+        Some(running) => format!("the relay is walpost {}, and this command is {own}", printable(running)),
+        None => format!("the relay is walpost 0.6.0 or earlier, and this command is {own}"),
+    }
+}
+
+pub(super) async fn print_objects(context: &Context) {
+    let settings = &context.configured;
+    let (slot, publications) = if settings.is_polling() {
+        ("", &[][..])
+    } else {
+        (settings.slot().as_str(), settings.source().publications())
+    };
+    let listed = async { objects::list(context.sql().await?, slot, publications).await };
+    let mut lines = Vec::new();
+    match listed.await {
+        Ok(all) => {
+            for Objects { kind, names } in all {
+                lines.push(Line::new("objects", format!("{kind} {}", printable(&names.join(", ")))));
+            }
+        }
+        Err(error) => lines.push(Line::new("objects", format!("cannot be listed: {}", chain(&error)))),
+    }
+    output::report_problem(&Problem::of_lines(COLUMN, &lines));
 }
 
 pub(super) fn endpoint(settings: &Settings, relay: &Readiness) -> String {

@@ -16,6 +16,7 @@ mod protection;
 mod registry;
 mod retention;
 mod router_options;
+mod shape;
 mod source;
 
 use std::time::Duration;
@@ -68,15 +69,17 @@ pub(in crate::config) fn from_file(
     if let (Some(poll), Some(Some(destination))) = (&mut poll, &destination) {
         poll::extend_claims(poll, destination);
     }
+    let is_polling = file.source.mode.value == raw::poll::Mode::Poll;
     let stop_timeout = conversion.millis(&file.stop.timeout_ms, 0, MAX_MILLIS);
     let http = conversion.http(&file.http);
     let http_token = conversion.http_token(&file.http.token);
     let log = conversion.log(&file.log);
-    Some(Settings {
+    let settings = Settings {
         name: name?,
         source: source?,
         outboxes: outboxes?,
-        is_polling: file.source.mode.value == raw::poll::Mode::Poll,
+        is_polling,
+        is_imported: false,
         poll: poll?,
         checkpoint: checkpoint?,
         sink: sink?,
@@ -95,7 +98,11 @@ pub(in crate::config) fn from_file(
         http_token: http_token?,
         is_forwarded_from_loopback: file.http.forwarded_from_loopback.value,
         log: log?,
-    })
+    };
+    if is_polling {
+        conversion.reject_changing_columns(file, settings.all_outboxes(), &settings.poll);
+    }
+    Some(settings)
 }
 
 /// The context shared by all checks. A check that records an error returns `None`.

@@ -28,6 +28,7 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
             &[("[sink]", "type = \"kafka\""), ("[sink]", "kafka.\"bootstrap.servers\" = \"127.0.0.1:9092\"")]
         }
         ("[[outbox]]", "id_is_unique") => &[("[sink]", "type = 'webhook'"), ("[sink]", "webhook.url = 'https://h'")],
+        ("[[outbox]]", "merge_payload" | "time_format") => &[("[[outbox]]", "body = { id = '{id}' }")],
         ("[guard]", "max_pending_rows") => &[("[source]", "mode = \"poll\"")],
         ("[guard]", "drop_slot") => &[("[guard]", "rows_are_kept = true"), ("[guard]", "max_retained_wal = \"1GiB\"")],
         ("[outbox.contract]", "directory") | ("[outbox.registry]", "url") => &[],
@@ -178,8 +179,9 @@ fn documented_defaults_match_omitted_keys() {
         for key in section.keys.iter().filter(|key| key.default != "none") {
             let text = sample(&section, key, &key.default).replace("postgres://u@h/d", "postgres://walpost@db/app");
             let omitted = text.replace(&format!("{} = {}\n", key.name, key.default), "");
-            let has_context =
-                ["drop_slot", "id_is_unique", "aws_iam"].contains(&key.name) || section.header.contains('.');
+            let has_context = ["drop_slot", "id_is_unique", "aws_iam", "merge_payload", "time_format"]
+                .contains(&key.name)
+                || section.header.contains('.');
             let expected = if has_context { parse_fake(&omitted).unwrap().settings } else { minimal.clone() };
             assert_eq!(parse_fake(&text).unwrap().settings, expected, "{} {}", section.header, key.name);
             count += 1;

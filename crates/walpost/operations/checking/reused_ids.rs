@@ -118,7 +118,8 @@ fn may_share_topics(first: &Outbox, second: &Outbox) -> bool {
     let differs_by_schema = uses_schema(first.router.options()) && first.table.schema != second.table.schema;
     let has_fixed_topic = |outbox: &Outbox| outbox.router.only_topic().is_some();
     let is_same_template = *topic == second.router.options().route_topic_replacement;
-    (is_same_template && !differs_by_schema) || has_fixed_topic(first) != has_fixed_topic(second)
+    let maps_routes = [first, second].iter().any(|outbox| !outbox.router.extensions().route_mapping.is_empty());
+    (is_same_template && !differs_by_schema) || has_fixed_topic(first) != has_fixed_topic(second) || maps_routes
 }
 
 impl NumberedPair<'_> {

@@ -213,6 +213,7 @@ impl TableTrial<'_> {
         let mut waiting = None;
         let mut passed = 0;
         let mut tombstones = 0;
+        let mut keyless = 0;
         let mut filtered = 0;
         let mut timestamps = Vec::new();
         let matches_before = self.rule_matches();
@@ -221,6 +222,7 @@ impl TableTrial<'_> {
                 Ok(record) => {
                     passed += 1;
                     tombstones += usize::from(record.value.is_none());
+                    keyless += usize::from(record.key.is_none());
                     topics.insert(record.topic.to_string());
                     timestamps.push(record.timestamp_ms);
                 }
@@ -250,6 +252,9 @@ impl TableTrial<'_> {
             );
         }
         trial.findings.extend(self.tombstones(sample, tombstones));
+        if keyless < passed {
+            trial.findings.extend(self.without_key(sample, keyless));
+        }
         if passed > 0 {
             let message = format!("{passed} of {rows} route to {}", listed(&topics));
             trial.findings.push(Finding::note(codes::ROWS_TRIED, &self.subject, message, ""));
@@ -258,6 +263,15 @@ impl TableTrial<'_> {
         trial.topics.extend(topics.clone());
         trial.topics_by_table.insert(self.outbox.table.clone(), topics);
         trial.findings.extend(self.unmatched_fields(sample));
+    }
+
+    /// Notes rows without a key among rows that have one. [`Self::unmatched_fields`] covers a key from a JSON field.
+    fn without_key(&self, sample: &Sample<'_>, count: usize) -> Option<Finding> {
+        let router = &self.outbox.router;
+        let Source::Column(column) = router.source(&router.options().table_field_event_key) else { return None };
+        let message = format!("{count} of {} have no key in column {column:?}, and so no order", sample.description);
+        let hint = "fill that column, unless the order of those events does not matter";
+        (count > 0).then(|| Finding::note(codes::ROWS_WITHOUT_KEY, &self.subject, message, hint))
     }
 
     fn tombstones(&self, sample: &Sample<'_>, count: usize) -> Option<Finding> {
@@ -368,13 +382,15 @@ impl TableTrial<'_> {
     }
 }
 
-/// Tries each constant header on the destination, which needs no row.
+/// Tries each configured header on the destination, which needs no row.
 pub(crate) fn constant_headers(settings: &Settings) -> Vec<Finding> {
     let mut findings = Vec::new();
     for outbox in settings.all_outboxes().iter() {
-        for (name, value) in &outbox.router.extensions().constant_headers {
+        let extensions = outbox.router.extensions();
+        let constants = extensions.constant_headers.iter().map(|(name, value)| (name, value.as_str()));
+        for (name, value) in constants.chain(extensions.shape.headers.iter().map(|(name, _)| (name, "1"))) {
             if let Err(error) = super::sink_check::validate_header(settings, name, value) {
-                let subject = format!("outbox.constant_headers.{name}");
+                let subject = format!("outbox {}, header {name}", outbox.table);
                 findings.push(
                     Finding::error(codes::ROWS_WOULD_FAIL, subject, "every event would fail", "")
                         .because(&error.reason),

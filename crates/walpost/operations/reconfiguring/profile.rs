@@ -39,7 +39,7 @@ impl Profile {
         let mut topics = Vec::new();
         let mut filters = BTreeMap::new();
         for outbox in settings.all_outboxes().iter() {
-            topics.push(outbox.router.options().route_topic_replacement.as_str());
+            topics.push(topics_of(outbox));
             filters.insert(outbox.table.to_string(), filters_of(outbox));
         }
         Self {
@@ -124,6 +124,16 @@ impl Filter {
         let passes = |value: &String| self.values.contains(value) == self.includes;
         self.name == other.name && other.includes && !other.values.iter().any(passes)
     }
+}
+
+/// Describes how an outbox chooses its topics. Earlier releases have the same text for a file that they accept.
+fn topics_of(outbox: &Outbox) -> String {
+    let mapping = &outbox.router.extensions().route_mapping;
+    let template = &outbox.router.options().route_topic_replacement;
+    if mapping.is_empty() {
+        return template.clone();
+    }
+    serde_json::json!([template, mapping.topics, mapping.rejects_unlisted, mapping.lowers_case]).to_string()
 }
 
 fn filters_of(outbox: &Outbox) -> Vec<Filter> {

@@ -141,7 +141,8 @@ pub(super) static KNOWN: &[KnownOption<Options>] = &[
         kind: "boolean",
         default: Some("false"),
         doc: "Whether an empty or whitespace-only payload becomes a tombstone. An empty `bytea` does not count as \
-              empty. NULL always becomes a tombstone.",
+              empty. NULL becomes a tombstone, except that an `envelope` placement gives an envelope with a null \
+              payload unless this is set.",
         set: |options, value| boolean(value).map(|to| options.route_tombstone_on_empty_payload = to),
     },
     KnownOption {

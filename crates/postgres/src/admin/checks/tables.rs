@@ -278,8 +278,8 @@ fn restrictions(
         .columns
         .iter()
         .map(String::as_str)
-        // Columns that the table itself lacks are reported elsewhere.
-        .filter(|required| table.columns.iter().any(|column| column.name == **required))
+        // Generated columns, and those that the table itself lacks, are reported elsewhere.
+        .filter(|required| table.columns.iter().any(|column| column.name == **required && !column.is_generated))
         .filter(|required| !columns.iter().any(|name| name == required))
         .collect();
     if !omitted.is_empty() {

@@ -3,6 +3,16 @@
 //! walpost ignores those that only tune the application's pool or session, so that a `DATABASE_URL` works unchanged.
 //! A parameter that could change the server, the role or the security of a connection is never ignored.
 
+use super::SettingsError;
+
+/// The schemes of libpq, Ecto, Django's PostGIS backend, Doctrine and Laravel.
+pub(super) const SCHEMES: [&str; 7] = ["postgres", "postgresql", "ecto", "postgis", "psql", "pgsql", "pdo-pgsql"];
+
+/// The error for Npgsql's form. It quotes no value, because one is the password.
+pub(super) const NPGSQL: &str = "this is Npgsql's form; write libpq's keywords instead, separated by spaces: host= for \
+    Host, port= for Port, dbname= for Database, user= for Username, sslmode=require or sslmode=verify-full for SSL \
+    Mode, and sslrootcert= for Root Certificate. Put the password into source.password_file or PGPASSWORD";
+
 const IGNORED: &[&str] = &[
     // Prisma
     "schema",
@@ -11,6 +21,15 @@ const IGNORED: &[&str] = &[
     "socket_timeout",
     "pgbouncer",
     "statement_cache_size",
+    "max_connection_lifetime",
+    "max_idle_connection_lifetime",
+    // Markers of Supabase's integrations
+    "supa",
+    "workaround",
+    // pgjdbc, whose URLs are often copied without the `jdbc:`
+    "currentSchema",
+    "prepareThreshold",
+    "reWriteBatchedInserts",
     // Doctrine
     "serverVersion",
     "charset",
@@ -39,6 +58,9 @@ const IGNORED: &[&str] = &[
     "command_timeout",
     "prepared_statement_cache_size",
     // Django
+    "atomic_requests",
+    "autocommit",
+    "disable_server_side_cursors",
     "conn_health_checks",
     "conn_max_age",
     // node-postgres and postgres.js
@@ -74,5 +96,30 @@ pub(super) fn ssl_mode(value: &str) -> &str {
         "true" | "1" => "require",
         "false" | "0" => "disable",
         mode => mode,
+    }
+}
+
+/// Returns whether the text has the form `Host=db;Database=shop`.
+pub(super) fn is_npgsql(text: &str) -> bool {
+    // libpq's form has lower-case keywords, so it cannot begin like this.
+    let is_host = |pair: &str| pair.split('=').next().is_some_and(|name| ["Host", "Server"].contains(&name.trim()));
+    text.starts_with(|first: char| first.is_ascii_uppercase()) && text.contains(';') && text.split(';').any(is_host)
+}
+
+/// Translates a TLS parameter of Prisma. Returns the `sslmode` that it demands, if it demands one.
+pub(super) fn prisma_tls(name: &str, value: &str) -> Result<Option<&'static str>, SettingsError> {
+    match (name, value) {
+        ("sslaccept", "strict") => Ok(Some("verify-full")),
+        // `sslmode` still applies, so this cannot weaken the connection.
+        ("sslaccept", "accept_invalid_certs") => Ok(None),
+        ("sslaccept", _) => Err(SettingsError::Unsupported {
+            name: "sslaccept",
+            reason: "the value is unknown; remove it, and set sslmode=verify-full or sslmode=require",
+        }),
+        _ => Err(SettingsError::Unsupported {
+            name: "sslidentity",
+            reason: "walpost reads PEM files; convert it with openssl pkcs12, and set sslcert and sslkey. Prisma's \
+                     sslcert is called sslrootcert",
+        }),
     }
 }

@@ -9,7 +9,8 @@ use super::parameters::{self, Parameter, Values};
 use super::require_auth::RequireAuth;
 use super::url::split_url;
 use super::{
-    ConnectionSettings, Endpoint, Keepalive, SettingsError, jdbc, keywords, passfile, service, strictness, tls_options,
+    ConnectionSettings, Endpoint, Keepalive, SettingsError, drivers, jdbc, keywords, passfile, service, strictness,
+    tls_options,
 };
 
 pub(super) fn read(url: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<ConnectionSettings, SettingsError> {
@@ -48,9 +49,10 @@ pub(super) fn split(text: &str) -> Result<Values, SettingsError> {
         return jdbc::split(rest);
     }
     // SQLAlchemy appends its driver to the scheme, as in postgresql+psycopg://.
-    let is_ours = |scheme: &str| matches!(scheme.split('+').next(), Some("postgres" | "postgresql"));
+    let is_ours = |scheme: &str| scheme.split('+').next().is_some_and(|name| drivers::SCHEMES.contains(&name));
     match text.split_once("://") {
         Some((scheme, rest)) if is_ours(scheme) => split_url(rest),
+        _ if drivers::is_npgsql(text) => Err(SettingsError::Syntax { reason: drivers::NPGSQL }),
         _ => keywords::split(text),
     }
 }

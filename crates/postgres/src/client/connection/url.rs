@@ -43,6 +43,12 @@ pub(super) fn split_url(rest: &str) -> Result<Values, SettingsError> {
         if drivers::is_ignored(&name) {
             return Ok(());
         }
+        if name == "sslaccept" || name == "sslidentity" {
+            if let Some(mode) = drivers::prisma_tls(&name, value)? {
+                strictness::insert(&mut values, "sslmode", Parameter { name, value: mode.to_owned() });
+            }
+            return Ok(());
+        }
         let (keyword, value) = match known_keyword(&name) {
             _ if name == "ssl" => ("sslmode", drivers::ssl_mode(value)),
             Ok(keyword) => (keyword, value),

@@ -117,7 +117,8 @@ fn route_check(outbox: &Outbox, argument: &str) -> String {
     let router = &outbox.router;
     let is_unchanged = router.options().route_topic_regex == Options::default().route_topic_regex
         && router.options().route_topic_replacement.contains("${routedByValue}")
-        && router.extensions().regex_router.is_none();
+        && router.extensions().regex_router.is_none()
+        && router.extensions().route_mapping.topics.is_empty();
     if !is_unchanged {
         return String::new();
     }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::label::EventLabel;
+use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{Input, Router, Target};
 use walpost_events::cloudevents::CloudEvents;
@@ -32,6 +33,7 @@ pub(super) struct Context<'a> {
     pub(super) file: &'a File,
     pub(super) keys: &'a Keys,
     pub(super) router: &'a Router,
+    pub(super) time_column: Option<&'a str>,
 }
 
 impl Conversion<'_> {
@@ -77,10 +79,12 @@ impl Conversion<'_> {
                               CloudEvent; set mode = \"binary\"";
                 self.error(&section.mode, reason);
             }
-            for (name, _) in &context.router.extensions().constant_headers {
+            let extensions = context.router.extensions();
+            let constants = extensions.constant_headers.iter().map(|(name, _)| name);
+            for name in constants.chain(extensions.shape.headers.iter().map(|(name, _)| name)) {
                 if ["ce_specversion", "ce_id", "ce_source", "ce_type", "ce_time"].contains(&name.as_str()) {
                     let reason =
-                        format!("[config_conflict] walpost sets {name} itself; remove it from constant_headers");
+                        format!("[config_conflict] walpost sets {name} itself; remove it from the outbox's headers");
                     self.error(&section.mode, reason);
                 }
             }
@@ -139,23 +143,33 @@ impl Conversion<'_> {
             }
         }
         if let Some(rule) = rules.iter().find(|rule| rule.path.is_set()) {
-            self.check_envelope(rule, context.router);
+            self.check_envelope(rule, context);
         }
         Redactor::new(paths, headers)
     }
 
     /// Warns about the columns that are published beside the payload, unless they identify the event.
-    fn check_envelope(&mut self, rule: &raw::Redact, router: &Router) {
+    fn check_envelope(&mut self, rule: &raw::Redact, Context { router, time_column, .. }: &Context<'_>) {
         let options = router.options();
+        let times = Vec::from_iter(time_column.iter().copied().chain(options.table_field_event_timestamp.as_deref()));
         let known = [
             &options.table_field_event_id,
             &options.table_field_event_key,
             &options.route_by_field,
             &options.table_field_event_payload,
+            &router.extensions().type_column,
         ];
-        for placed in &options.table_fields_additional_placement {
-            let column = &placed.column;
-            if matches!(placed.target, Target::Envelope(_)) && !known.contains(&column) && !EventLabel::shows(column) {
+        let placements = options.table_fields_additional_placement.iter();
+        let enveloped = placements.filter(|placed| matches!(placed.target, Target::Envelope(_)));
+        let mut columns = Vec::from_iter(enveloped.map(|placed| placed.column.as_str()));
+        for name in router.extensions().shape.body_names() {
+            // A JSON field of the payload is redacted with it.
+            if router.source(name).column() != Some(&options.table_field_event_payload) && !times.contains(&name) {
+                columns.push(name);
+            }
+        }
+        for column in columns {
+            if known.iter().all(|known| *known != column) && !EventLabel::shows(column) {
                 let reason = format!(
                     "[redaction_incomplete] paths search only the payload, so the column {column:?} goes into the \
                      envelope as it is; if it can hold personal data, publish it as a header with its own rule"
@@ -208,13 +222,18 @@ impl Conversion<'_> {
         let (name, options) = (self.column(field)?, router.options());
         let identifying = [&options.table_field_event_id, &options.table_field_event_key, &options.route_by_field];
         let placements = &options.table_fields_additional_placement;
+        let shape = &router.extensions().shape;
         let is_header =
             |target: &Target| matches!(target, Target::Header(header) if header.eq_ignore_ascii_case(&name));
-        let source = placements.iter().find(|placed| is_header(&placed.target)).map(|placed| &placed.column);
+        let placed = placements.iter().find(|placed| is_header(&placed.target)).map(|placed| &placed.column);
+        let shaped = shape.headers.iter().find(|(header, _)| header.eq_ignore_ascii_case(&name));
+        let source = placed.or(shaped.map(|(_, placeholder)| &placeholder.name));
+        let mut published = shape.names();
+        published.extend(placements.iter().map(|placed| placed.column.as_str()));
         let is_identifying = source.is_some_and(|column| identifying.contains(&column) || EventLabel::shows(column));
         // Another copy of the header's column would not be redacted.
         let is_copied = |column: &&String| {
-            let copies = placements.iter().filter(|placed| placed.column == **column);
+            let copies = published.iter().filter(|other| overlap(router, other, column));
             copies.count() > usize::from(source == Some(column))
         };
         let copied = source.into_iter().chain(&router.extensions().headers_column).find(is_copied);
@@ -224,10 +243,16 @@ impl Conversion<'_> {
                  records and logs; keep personal data out of it"
             );
             self.error(field, reason);
+        } else if let Some(column) = shaped.and(source).filter(|column| is_in_body(router, column)) {
+            let reason = format!(
+                "[config_conflict] {column:?} supplies this header, and is a part of the payload; remove the header, \
+                 and redact that path"
+            );
+            self.error(field, reason);
         } else if let Some(column) = copied {
             let reason = format!(
                 "[config_conflict] the column {column:?} supplies this header, and is also published without \
-                 redaction; remove that entry from table.fields.additional.placement"
+                 redaction; remove it from the body, the other headers or the placements"
             );
             self.error(field, reason);
         } else if source.is_none() && router.extensions().headers_column.is_none() && !name.starts_with("trace") {
@@ -235,6 +260,25 @@ impl Conversion<'_> {
         }
         Some(name)
     }
+}
+
+/// Returns whether two names stand for one value, or one contains the other.
+fn overlap(router: &Router, one: &str, other: &str) -> bool {
+    match (router.source(one), router.source(other)) {
+        (Source::Json(one), Source::Json(other)) => {
+            one.column == other.column && (one.steps.starts_with(&other.steps) || other.steps.starts_with(&one.steps))
+        }
+        (Source::Column(one), other) => other.column() == Some(one),
+        // `check_redacted_fields` knows which members of the headers' column the rules hide.
+        (Source::Json(_), Source::Column(other)) if router.extensions().headers_column.as_deref() == Some(other) => {
+            false
+        }
+        (one, other) => one.column().is_some() && one.column() == other.column(),
+    }
+}
+
+fn is_in_body(router: &Router, name: &str) -> bool {
+    overlap(router, name, &router.options().table_field_event_payload)
 }
 
 /// Returns why a path matches nothing that the contracts describe.

@@ -83,6 +83,7 @@ fn published_names(router: &Router) -> Vec<&str> {
         &options.route_by_field,
     ];
     names.extend(options.table_fields_additional_placement.iter().map(|placed| placed.column.as_str()));
+    names.extend(router.extensions().shape.names());
     names.extend(router.extensions().headers_column.as_deref());
     names.extend(router.extensions().trace_column.as_deref());
     names
@@ -99,7 +100,10 @@ fn location(source: Source<'_>) -> Option<(&str, &[String])> {
 
 fn overlapping_rule(router: &Router, redactor: &Redactor, name: &str) -> Option<String> {
     let (column, steps) = location(router.source(name))?;
-    let is_container = steps.is_empty() || router.reads_as_document(name);
+    // A shape reads a field of the payload's own column after the redaction, and any other field as it is.
+    let payload = router.source(&router.options().table_field_event_payload);
+    let is_read_whole = router.is_only_in_shape(name) && payload != Source::Column(column);
+    let is_container = steps.is_empty() || router.reads_as_document(name) || is_read_whole;
     // Returns the steps from another value to this one. They are empty if this one contains the other.
     let steps_from = |other: &str| {
         let (_, others) = location(router.source(other)).filter(|(other_column, _)| *other_column == column)?;

@@ -11,6 +11,7 @@ use walpost_postgres::snapshot::Selection;
 use super::super::{Backfill, OutboxList, OutboxSettings, adapters};
 use super::dead_letter::has_kafka_dlq;
 use super::events::{Context, Keys};
+use super::shape::Shaped;
 use super::{Conversion, pairs};
 use crate::config::field::Field;
 use crate::config::raw::events::Steps;
@@ -68,8 +69,10 @@ impl Conversion<'_> {
         let time_column = self.column(&section.time_column);
 
         let mut router = router?;
-        let pipeline = Arc::new(self.pipeline(steps, Context { file, keys, router: &router }));
+        let context = Context { file, keys, router: &router, time_column: time_column.as_deref() };
+        let pipeline = Arc::new(self.pipeline(steps, context));
         self.check_keyless(section, &router);
+        self.check_encoded_body(section, steps);
         if let Some(redactor) = &pipeline.redactor {
             self.check_redacted_fields(section, &router, redactor);
         }
@@ -165,9 +168,12 @@ impl Conversion<'_> {
             self.findings.warn(format!("{}.{:?}", section.router.key, option.name), option.place, reason);
         }
         extensions.type_column = type_column;
+        extensions.route_mapping = self.route_mapping(section);
         let router = router?;
         self.check_type_header(section, &router);
-        extensions.constant_headers = self.constant_headers(section, &router);
+        let Shaped { shape, constant_headers } = self.shape(section, &router);
+        extensions.shape = shape;
+        extensions.constant_headers = constant_headers;
         let is_kafka = file.sink.r#type.value.is_some_and(|sink| sink.word() == "kafka");
         let routes_by_type = router.options().route_by_field == extensions.type_column;
         extensions.orders_across_topics = section.order_across_topics.value.unwrap_or(routes_by_type && !is_kafka);

@@ -12,6 +12,9 @@ use crate::config::value::{Property, Text};
 
 const PLACEMENT: &str = "table.fields.additional.placement";
 
+/// The placeholder of `topic` for the route in lower case.
+pub(super) const LOWER_ROUTE: &str = "{route|lower}";
+
 /// The router options of the layout `walpost`. The last two apply only if the configuration sets no placement.
 const WALPOST_DEFAULTS: [(&str, &str); 6] = [
     ("table.field.event.id", "message_id"),
@@ -59,7 +62,7 @@ impl Conversion<'_> {
                 None => options.push(option(name, &value, key.place)),
             }
         }
-        let is_fixed = section.topic.value.as_ref().is_some_and(|topic| !topic.value.contains("{route}"));
+        let is_fixed = section.topic.value.as_ref().is_some_and(|topic| !topic.value.contains("{route"));
         if is_fixed && find(&mut options, "route.topic.regex").is_some() {
             let reason = "[config_conflict] a value that does not match \"route.topic.regex\" would become the topic; \
                           remove that option, or use {route}";
@@ -72,7 +75,8 @@ impl Conversion<'_> {
         };
         for (name, value) in &WALPOST_DEFAULTS[..defaults] {
             if find(&mut options, name).is_none() {
-                options.push(option(name, value, section.router.place));
+                let value = if *name == PLACEMENT { unreplaced(value, section) } else { (*value).to_owned() };
+                options.push(option(name, &value, section.router.place));
             }
         }
         if let Some(header) = self.column(&section.type_header) {
@@ -92,50 +96,39 @@ impl Conversion<'_> {
     /// Returns the topic as a replacement string of the router.
     fn replacement(&mut self, key: &Field<Option<Text>>) -> Option<String> {
         let topic = &key.value.as_ref()?.value;
-        let example = topic.replace("{route}", "a").replace("{schema}", "a");
+        if topic.contains(LOWER_ROUTE) && topic.contains("{route}") {
+            self.error(key, "[config_conflict] a topic has either {route} or {route|lower}; choose one");
+        }
+        let template = topic.replace(LOWER_ROUTE, "{route}");
+        let example = template.replace("{route}", "a").replace("{schema}", "a");
         if let Some(rule) = topic_name::broken_rule(&example) {
             let reason = format!(
-                "{topic:?} is not a topic name: {rule}; the only placeholders are {{route}}, for the value in \
-                 route_column, and {{schema}}"
+                "{topic:?} is not a topic name: {rule}; the only placeholders are {{route}} and {{route|lower}}, for \
+                 the value in route_column, and {{schema}}"
             );
             self.error(key, reason);
             return None;
         }
-        Some(topic.replace("{route}", "${routedByValue}").replace("{schema}", "${schema}"))
+        Some(template.replace("{route}", "${routedByValue}").replace("{schema}", "${schema}"))
     }
 
-    /// Returns the constant headers, and rejects each that would hide another header.
-    pub(super) fn constant_headers(&mut self, section: &raw::Outbox, router: &Router) -> Vec<(String, String)> {
-        let mut taken = vec!["id", "traceparent", "tracestate"];
+    /// Rejects each configured header that would hide another one.
+    pub(super) fn check_header_names(&mut self, section: &raw::Outbox, router: &Router) {
+        let mut taken = vec!["id"];
         taken.extend(section.schema_header.value.as_ref().map(|name| name.value.as_str()));
         for placed in &router.options().table_fields_additional_placement {
             if let Target::Header(name) = &placed.target {
                 taken.push(name);
             }
         }
-        let mut headers = Vec::new();
-        for header in &section.constant_headers.value.0 {
-            let name = &header.name;
-            let key = format!("{}.{name}", section.constant_headers.key);
-            if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
-                self.findings.error(
-                    key,
-                    header.place,
-                    "a header's name needs visible ASCII characters, without spaces",
-                );
-            } else if taken.iter().any(|other| other.eq_ignore_ascii_case(name))
-                || name.trim_start_matches('_').to_lowercase().starts_with("walpost")
-            {
-                self.findings.error(
-                    key,
-                    header.place,
-                    "[config_conflict] records can already have this header; choose another name",
-                );
+        for headers in [&section.constant_headers, &section.headers] {
+            for header in &headers.value.0 {
+                if let Some(reason) = header_name_error(&header.name, &taken) {
+                    self.findings.error(format!("{}.{}", headers.key, header.name), header.place, reason);
+                }
+                taken.push(&header.name);
             }
-            taken.push(name);
-            headers.push((name.clone(), header.value.clone()));
         }
-        headers
     }
 
     /// Rejects a header that the records would have twice.
@@ -151,6 +144,30 @@ impl Conversion<'_> {
             self.error(&section.type_header, reason);
         }
     }
+}
+
+fn header_name_error(name: &str, taken: &[&str]) -> Option<&'static str> {
+    let is_among = |names: &[&str]| names.iter().any(|other| other.eq_ignore_ascii_case(name));
+    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+        Some("a header's name needs visible ASCII characters, without spaces")
+    } else if is_among(&["id"]) {
+        Some("[config_conflict] records already have this header; choose its column with id_column")
+    } else if is_among(&["traceparent", "tracestate"]) {
+        Some("[config_conflict] records can already have this header; choose its column with trace_column")
+    } else if is_among(taken) || name.trim_start_matches('_').to_lowercase().starts_with("walpost") {
+        Some("[config_conflict] records can already have this header; choose another name")
+    } else {
+        None
+    }
+}
+
+/// Returns the layout's placements, without those that `[outbox.headers]` defines itself.
+fn unreplaced(placements: &str, section: &raw::Outbox) -> String {
+    let is_replaced = |placement: &str| {
+        let mut names = section.headers.value.0.iter().map(|header| &header.name);
+        names.any(|name| placement.eq_ignore_ascii_case(&format!("{name}:header")))
+    };
+    Vec::from_iter(placements.split(',').filter(|placement| !is_replaced(placement))).join(",")
 }
 
 fn option(name: &str, value: &str, place: Option<Place>) -> Property {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::oracle::{Defect, Event, Oracle};
-use super::server::TABLES;
+use super::server::{OTHER_ROUTES, TABLES, TOPICS};
 use crate::dlq::deferral::{self, Deferral};
 use crate::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, OnBadRow, OnClosedRoute, Parked, ParkingKey,
@@ -393,7 +393,7 @@ pub(super) fn event_of(dead_letter: &DeadLetter) -> usize {
 /// If keys are parked, checks that all earlier events of the key are settled before this one is dead-lettered.
 fn check_order(number: usize, oracle: &Oracle) {
     let event = &oracle.events[number];
-    let key = |event: &Event| event.key.map(|key| (event.table, event.route(), key));
+    let key = |event: &Event| event.key.map(|key| (event.table, event.routed_topic(), key));
     if event.key.is_none() || !oracle.is_parking || oracle.is_settled(number) {
         return;
     }
@@ -429,8 +429,13 @@ fn check(dead_letter: &DeadLetter, number: usize, oracle: &Oracle) {
         "position of event {number}"
     );
     assert_eq!((table.schema.as_str(), table.table.as_str()), (TABLES[event.table].1, TABLES[event.table].2));
-    let key = dead_letter.parking_key.as_ref().map(|key| (key.route.as_deref(), key.key.as_ref()));
-    assert_eq!(key, event.key.map(|key| (event.route().map(str::as_bytes), key.as_bytes())), "key of event {number}");
+    // A parked row has the route of the entry that it follows.
+    let topic_of = |route: &[u8]| {
+        let index = TOPICS.iter().chain(&OTHER_ROUTES).position(|known| known.as_bytes() == route);
+        index.expect("the route is known") % TOPICS.len()
+    };
+    let key = dead_letter.parking_key.as_ref().map(|key| (key.route.as_deref().map(topic_of), key.key.as_ref()));
+    assert_eq!(key, event.key.map(|key| (event.routed_topic(), key.as_bytes())), "key of event {number}");
     assert_eq!(record.map_or(number, |record| oracle.event_of(record)), number, "event in the dead letter's record");
     assert!(record.is_some() || event.defect.is_some(), "event {number} has lost its record");
     assert!(record.is_none() || event.defect != Some(Defect::Route), "unroutable event {number} has a record");

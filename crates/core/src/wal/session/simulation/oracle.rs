@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::broker::PARTITIONS;
-use super::server::TOPICS;
+use super::server::{OTHER_ROUTES, TOPICS};
 use crate::position::{Identity, Timeline};
 use crate::protocol::lsn::Lsn;
 use crate::record::Record;
@@ -312,7 +312,13 @@ impl Event {
 
     /// Returns the value of the routing column.
     pub(super) fn route(&self) -> Option<&'static str> {
-        (self.defect != Some(Defect::Route)).then_some(TOPICS[self.topic])
+        let routes = if self.table == 1 && self.identity.ordinal % 2 == 1 { OTHER_ROUTES } else { TOPICS };
+        (self.defect != Some(Defect::Route)).then_some(routes[self.topic])
+    }
+
+    /// Returns the topic, unless the row has no route.
+    pub(super) fn routed_topic(&self) -> Option<usize> {
+        self.route().map(|_| self.topic)
     }
 
     /// Checks the first record of an event. The record has the timeline of the session's server, which may be later

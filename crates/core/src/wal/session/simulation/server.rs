@@ -27,6 +27,9 @@ pub(in crate::wal) const TABLES: [(u32, &str, &str); 4] = [
 ];
 pub(super) const OUTBOXES: usize = 2;
 pub(super) const TOPICS: [&str; 2] = ["order", "customer"];
+
+/// A second route for each topic. The second outbox has a table of topics, which merges the two.
+pub(super) const OTHER_ROUTES: [&str; 2] = ["purchase", "client"];
 const KEYS: [&str; 5] = ["1", "2", "3", "4", "5"];
 const UUID: u32 = 2950;
 const TEXT: u32 = 25;
@@ -411,7 +414,8 @@ impl Change {
                 let id = format!("00000000-0000-4000-8000-{event:012x}");
                 let event = &oracle.events[event];
                 let payload = if shape == 2 { hexadecimal(&event.payload) } else { event.payload.clone() };
-                let mut new = row(shape, &id, TOPICS[event.topic], event.key.unwrap_or_default(), &payload);
+                let mut new =
+                    row(shape, &id, event.route().unwrap_or_default(), event.key.unwrap_or_default(), &payload);
                 let first = usize::from(shape == 1);
                 let nulls = [(event.route().is_none(), first + 1), (event.key.is_none(), first + 2)];
                 for (_, index) in nulls.iter().filter(|(is_null, _)| *is_null) {

@@ -9,7 +9,7 @@ use super::dlq_store::{self, DlqStore, StoreAnswer, StoreCommand};
 use super::model::SessionModel;
 use super::oracle::{Defect, Oracle};
 use super::scenario::{Coverage, Rates, random_settings, with_retries};
-use super::server::{Server, Stream, TABLES};
+use super::server::{OTHER_ROUTES, Server, Stream, TABLES, TOPICS};
 use super::shipped::{Registry, Shipped};
 use super::{DEFERRING_SEEDS, ISOLATING_SEEDS, SHIPPED_SEEDS};
 use crate::diagnostics::failure::Class;
@@ -20,7 +20,7 @@ use crate::protocol::frame::{Frame, Keepalive};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::Message;
 use crate::router::outbox::{Outbox, Outboxes};
-use crate::router::{Options, Router};
+use crate::router::{Extensions, Options, Router};
 use crate::table::TableName;
 use crate::table::description::Description;
 use crate::time::{Moment, Timestamp};
@@ -694,9 +694,16 @@ pub(super) fn with_registry(is_config_fixed: bool) -> Outboxes {
 fn with_options(pairs: &[(&str, &str)]) -> Outboxes {
     let outbox = |place: usize| {
         let options = Options::from_pairs(pairs.iter().copied()).expect("the options are known").options;
+        let mut extensions = Extensions::default();
+        if place == 1 {
+            for (route, topic) in OTHER_ROUTES.into_iter().zip(TOPICS) {
+                extensions.route_mapping.topics.insert(route.to_owned(), format!("outbox.event.{topic}"));
+            }
+        }
+        let router = Router::new(options).expect("the options are valid");
         Outbox {
             table: TableName { schema: TABLES[place].1.to_owned(), table: TABLES[place].2.to_owned() },
-            router: Router::new(options).expect("the options are valid"),
+            router: router.with_extensions(extensions).expect("the topics are valid"),
         }
     };
     Arc::from([outbox(0), outbox(1)])

@@ -14,6 +14,10 @@ fn every_form_matches_equivalent_url() {
         (" host = a,b\nuser= u password='p \\'\\\\=' ", "postgres://u:p%20'%5C=@a,b"),
         ("user=u password=a\\ b;c=d://e dbname=''", "postgres://u:a%20b;c=d%3A%2F%2Fe@"),
         ("postgresql+psycopg://u@h/d\n", "postgres://u@h/d"),
+        ("ecto://u@h/d?supa=base-pooler.x&currentSchema=s&max_idle_connection_lifetime=60", "postgres://u@h/d"),
+        ("postgis://u@h/d?atomic_requests=true", "postgres://u@h/d"),
+        ("pgsql://u@h/d?sslaccept=strict&sslmode=require", "postgres://u@h/d?sslmode=verify-full"),
+        ("postgres://u@h/d?sslmode=verify-ca&sslaccept=accept_invalid_certs", "postgres://u@h/d?sslmode=verify-ca"),
         ("postgresql://u@h/d?schema=public&connection_limit=5&pgbouncer=true", "postgres://u@h/d"),
         ("postgresql://u@h/d?serverVersion=16&charset=utf8&sslmode=require", "postgres://u@h/d?sslmode=require"),
         ("postgres://u@h/d?pool_max_conns=10&default_query_exec_mode=exec&search_path=a", "postgres://u@h/d"),
@@ -110,7 +114,7 @@ fn rejects_malformed_strings_without_leaking_password() {
         "user=u service=none",
         "user=u role=admin",
         "postgres://u@h/d?ssl=maybe",
-        "postgres://u@h/d?sslaccept=strict",
+        "postgres://u@h/d?sslaccept=any",
         "postgres://u@h/d?socket=/run/other",
     ] {
         let error = read(text, |_| None).expect_err(text);

@@ -1,0 +1,145 @@
+//! Validates `[outbox.body]`, `[outbox.headers]` and `[outbox.topics]`.
+
+use walpost_core::router::outbox::Outbox;
+use walpost_core::router::shape::Shape;
+use walpost_core::router::topic::RouteMapping;
+use walpost_core::router::{Router, Target};
+use walpost_core::util::topic_name;
+use walpost_postgres::poll;
+
+use super::Conversion;
+use super::router_options::LOWER_ROUTE;
+use crate::config::raw::events::Steps;
+use crate::config::template::Content;
+use crate::config::{raw, time_format};
+
+/// The parts of an outbox's records that its section defines.
+pub(super) struct Shaped {
+    pub(super) shape: Shape,
+    /// `constant_headers`, and the headers of `[outbox.headers]` that have no placeholder.
+    pub(super) constant_headers: Vec<(String, String)>,
+}
+
+impl Conversion<'_> {
+    pub(super) fn shape(&mut self, section: &raw::Outbox, router: &Router) -> Shaped {
+        let mut shape = Shape { merges_payload: section.merge_payload.value, ..Shape::default() };
+        self.check_header_names(section, router);
+        let constants = section.constant_headers.value.0.iter();
+        let mut constant_headers = Vec::from_iter(constants.map(|header| (header.name.clone(), header.value.clone())));
+        for header in &section.headers.value.0 {
+            match Content::parse(&header.value) {
+                Ok(Content::Constant(value)) => constant_headers.push((header.name.clone(), value)),
+                Ok(Content::Column(placeholder)) => shape.headers.push((header.name.clone(), placeholder)),
+                Err(reason) => {
+                    self.findings.error(format!("{}.{}", section.headers.key, header.name), header.place, reason);
+                }
+            }
+        }
+        if section.body.is_set() {
+            self.check_body(section, router);
+            shape.body = Some(section.body.value.0.clone());
+        } else if shape.merges_payload {
+            let reason =
+                "[config_conflict] there are no members to merge; list them in [outbox.body], or remove this key";
+            self.error(&section.merge_payload, reason);
+        }
+        let pattern = &section.time_format.value.value;
+        let format = time_format::compile(pattern).map_err(|reason| self.error(&section.time_format, reason)).ok();
+        if shape != Shape::default() {
+            shape.time_format = format;
+        } else if section.time_format.is_set() {
+            let reason = "[config_no_effect] it applies only to placeholders in [outbox.body] and [outbox.headers]; \
+                          add one, or remove this key";
+            self.warn(&section.time_format, reason);
+        }
+        Shaped { shape, constant_headers }
+    }
+
+    fn check_body(&mut self, section: &raw::Outbox, router: &Router) {
+        if section.body.value.0.is_empty() && !self.findings.has_error_under(&section.body.key) {
+            self.error(
+                &section.body,
+                "[config_missing_key] the body has no members; add one such as data = \"{payload}\"",
+            );
+        }
+        let options = router.options();
+        let mut placements = options.table_fields_additional_placement.iter();
+        let other = if placements.any(|placed| matches!(placed.target, Target::Envelope(_))) {
+            "the placement `envelope` under [outbox.router]"
+        } else if options.table_expand_json_payload {
+            "\"table.expand.json.payload\" under [outbox.router]"
+        } else if section.connect.value.0.iter().any(|option| option.name == "value.converter") {
+            "\"value.converter\" under [outbox.connect]"
+        } else {
+            return;
+        };
+        self.error(&section.body, format!("[config_conflict] {other} builds the value too; remove it"));
+    }
+
+    pub(super) fn route_mapping(&mut self, section: &raw::Outbox) -> RouteMapping {
+        let has_option = |name: &str| section.router.value.0.iter().any(|option| option.name == name);
+        let mut mapping = RouteMapping {
+            lowers_case: section.topic.value.as_ref().is_some_and(|topic| topic.value.contains(LOWER_ROUTE)),
+            ..RouteMapping::default()
+        };
+        if mapping.lowers_case && has_option("route.topic.regex") {
+            let reason =
+                "[config_conflict] {route|lower} does not work with \"route.topic.regex\"; remove one of the two";
+            self.error(&section.topic, reason);
+        }
+        if !section.topics.is_set() {
+            return mapping;
+        }
+        if has_option("route.topic.regex") || section.regex_router.is_set() {
+            let reason = "[config_conflict] a regular expression would change the listed topics; list the final names, \
+                          and remove \"route.topic.regex\" and regex_router";
+            self.error(&section.topics, reason);
+        }
+        if section.topics.value.0.is_empty() && !self.findings.has_error_under(&section.topics.key) {
+            self.error(&section.topics, "[config_missing_key] no route is listed; add one such as order = \"orders\"");
+        }
+        for listed in &section.topics.value.0 {
+            if let Some(rule) = topic_name::broken_rule(&listed.value) {
+                let reason = format!("{:?} is not a topic name: {rule}; write one name, in full", listed.value);
+                self.findings.error(format!("{}.{:?}", section.topics.key, listed.name), listed.place, reason);
+            }
+            mapping.topics.insert(listed.name.clone(), listed.value.clone());
+        }
+        mapping.rejects_unlisted = !section.topic.is_set() && !has_option("route.topic.replacement");
+        mapping
+    }
+
+    /// Rejects a body whose redaction rules would need the schema of the payload, while the registry has the body's.
+    pub(super) fn check_encoded_body(&mut self, section: &raw::Outbox, steps: &Steps) {
+        if section.body.is_set() && steps.registry.is_some() && steps.redact.iter().any(|rule| rule.path.is_set()) {
+            let reason = "[config_conflict] a path of [[outbox.redact]] describes the payload, but the registry's \
+                          schema describes the body, so a rule could miss its field; remove one of the three";
+            self.error(&section.body, reason);
+        }
+    }
+
+    /// Rejects a placeholder for a column that the poller changes.
+    pub(super) fn reject_changing_columns(&mut self, file: &raw::File, outboxes: &[Outbox], poll: &poll::Options) {
+        let poll::Columns { status, attempt_count, next_attempt_at, last_error, sent_at, claim_token, .. } =
+            &poll.columns;
+        let changing = [status, attempt_count, next_attempt_at, last_error, sent_at, claim_token];
+        for (section, Outbox { router, .. }) in file.outboxes.iter().zip(outboxes) {
+            let shape = &router.extensions().shape;
+            for name in shape.names() {
+                let Some(column) = router.source(name).column() else { continue };
+                if !changing.iter().any(|changing| *changing == column) {
+                    continue;
+                }
+                let reason = format!(
+                    "[config_conflict] poll mode changes the column {column:?}, so a retry would get other bytes; \
+                     remove its placeholder, or give the poller another column under [poll.columns]"
+                );
+                if shape.body_names().contains(&name) {
+                    self.error(&section.body, reason);
+                } else {
+                    self.error(&section.headers, reason);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Renders the settings in effect as TOML, with the origin of each, for `walpost config show`.
+
+mod secrets;
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+use walpost_core::router::outbox::Outbox;
+
+use super::overrides::Overrides;
+use super::raw::{self, Section};
+use super::reader::join;
+use super::{Environment, Error, Purpose, Settings, is_replaced_by_variables, load_for};
+
+/// The column at which the origins begin, unless a line is longer.
+const ORIGIN_COLUMN: usize = 60;
+
+/// Returns the text.
+///
+/// # Errors
+/// The file is unreadable or invalid. A secret that this machine lacks is no error.
+pub(crate) fn render(path: &Path, env: &dyn Environment) -> Result<String, Error> {
+    let loaded = match load_for(Purpose::Inspection, path, env) {
+        Err(Error::Faulty { faults, .. }) if faults.iter().any(super::purpose::is_missing_secret) => {
+            load_for(Purpose::Migration, path, env)?
+        }
+        loaded => loaded?,
+    };
+    let mut text = String::new();
+    if !is_replaced_by_variables(path, env) {
+        text = env.read_configuration(path).map_err(|source| Error::Unreadable { path: path.to_owned(), source })?;
+    }
+    Ok(of_text(&text, &loaded.settings, env))
+}
+
+pub(super) fn of_text(text: &str, settings: &Settings, env: &dyn Environment) -> String {
+    let (mut root, _) = DeTable::parse_recoverable(text);
+    let overrides = Overrides::apply(root.get_mut(), text, env);
+    let mut writer = Writer { settings, overrides, sections: raw::manual(), outbox: None, out: String::new() };
+    writer.out += "# The settings in effect. References are not expanded, and *** hides a secret.\n";
+    writer.table("", Some(root.get_ref()), false);
+    writer.out
+}
+
+struct Writer<'a> {
+    settings: &'a Settings,
+    overrides: Overrides,
+    sections: Vec<Section>,
+    /// The outbox whose section is being written.
+    outbox: Option<&'a Outbox>,
+    out: String,
+}
+
+impl Writer<'_> {
+    /// Writes a section's keys, and then its nested sections. `table` is `None` if only defaults apply.
+    fn table(&mut self, path: &str, table: Option<&DeTable<'_>>, is_repeated: bool) {
+        match path {
+            "" => {}
+            _ if is_repeated => self.out += &format!("\n[[{path}]]\n"),
+            _ => self.out += &format!("\n[{path}]\n"),
+        }
+        let mut entries = Vec::from_iter(table.into_iter().flatten());
+        entries.sort_by_key(|(name, _)| name.span().start);
+        for (name, value) in entries.iter().filter(|(_, value)| !is_section(value.get_ref())) {
+            let variable = self.overrides.variable_of(value).map(str::to_owned);
+            let shown = value_text(path, name.get_ref(), value.get_ref(), variable.is_some());
+            let origin = variable.map_or_else(|| "file".to_owned(), |name| format!("variable {name}"));
+            self.line(&key_text(name.get_ref()), &shown, &origin);
+        }
+        for (name, default) in self.defaults(path) {
+            if table.is_none_or(|table| table.get(name).is_none()) {
+                self.line(name, &default, "default");
+            }
+        }
+        for (name, value) in entries.iter().filter(|(_, value)| is_section(value.get_ref())) {
+            self.nested(&join(path, &key_text(name.get_ref())), value);
+        }
+        for name in self.implied_sections(path) {
+            if table.is_none_or(|table| table.get(name).is_none()) {
+                self.table(&join(path, name), None, false);
+            }
+        }
+    }
+
+    fn nested(&mut self, path: &str, value: &Spanned<DeValue<'_>>) {
+        let DeValue::Array(elements) = value.get_ref() else {
+            return self.table(path, value.get_ref().as_table(), false);
+        };
+        for (index, element) in elements.iter().enumerate() {
+            if path == "outbox" {
+                self.outbox = self.settings.all_outboxes().get(index);
+            }
+            self.table(path, element.get_ref().as_table(), true);
+        }
+    }
+
+    fn line(&mut self, key: &str, value: &str, origin: &str) {
+        // Writing to a String cannot fail.
+        let _ = writeln!(self.out, "{:<ORIGIN_COLUMN$} # {origin}", format!("{key} = {value}"));
+    }
+
+    /// Returns the sections that apply even if the file lacks them.
+    fn implied_sections(&self, path: &str) -> Vec<&'static str> {
+        let other_mode = if self.settings.is_polling() { "checkpoint" } else { "poll" };
+        let mut names = Vec::from_iter(raw::File::SECTIONS.into_iter().filter(|_| path.is_empty()));
+        names.retain(|name| *name != other_mode && !self.defaults(name).is_empty());
+        names
+    }
+
+    /// Returns the keys of a section that have a default, and those in TOML syntax.
+    fn defaults(&self, path: &str) -> Vec<(&'static str, String)> {
+        let section = self.sections.iter().find(|section| section.header.trim_matches(['[', ']']) == path);
+        let mut defaults = Vec::new();
+        for key in section.into_iter().flat_map(|section| &section.keys) {
+            if let Some(value) = self.derived_default(path, key.name) {
+                defaults.push((key.name, quoted(&value)));
+            } else if key.default != "none" {
+                defaults.push((key.name, key.default.clone()));
+            }
+        }
+        defaults
+    }
+
+    /// Returns a default that depends on other settings.
+    fn derived_default(&self, path: &str, key: &str) -> Option<String> {
+        if (path, key) == ("", "name") {
+            return Some(self.settings.name().to_owned());
+        }
+        let router = &self.outbox.filter(|_| path == "outbox")?.router;
+        let options = router.options();
+        let extensions = router.extensions();
+        match key {
+            "topic" if !extensions.route_mapping.rejects_unlisted => {
+                let template = options.route_topic_replacement.replace("${routedByValue}", "{route}");
+                Some(template.replace("${schema}", "{schema}"))
+            }
+            "id_column" => Some(options.table_field_event_id.clone()),
+            "key_column" if !extensions.is_keyless => Some(options.table_field_event_key.clone()),
+            "payload_column" => Some(options.table_field_event_payload.clone()),
+            "route_column" => Some(options.route_by_field.clone()),
+            "type_column" => Some(extensions.type_column.clone()),
+            "headers_column" => extensions.headers_column.clone(),
+            _ => None,
+        }
+    }
+}
+
+fn is_section(value: &DeValue<'_>) -> bool {
+    match value {
+        DeValue::Array(elements) => !elements.is_empty() && elements.iter().all(|element| element.get_ref().is_table()),
+        other => other.is_table(),
+    }
+}
+
+fn key_text(name: &str) -> String {
+    let is_bare = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    if is_bare { name.to_owned() } else { quoted(name) }
+}
+
+/// Returns a TOML string in which no character can control a terminal.
+fn quoted(text: &str) -> String {
+    let mut quoted = String::new();
+    for character in serde_json::Value::from(text).to_string().chars() {
+        if character.is_control() {
+            quoted += &format!("\\u{:04x}", u32::from(character));
+        } else {
+            quoted.push(character);
+        }
+    }
+    quoted
+}
+
+/// `is_literal` is whether `${…}` in the value is plain text, as in that of a variable.
+fn value_text(path: &str, key: &str, value: &DeValue<'_>, is_literal: bool) -> String {
+    let plain = match value {
+        DeValue::String(text) => return quoted(&secrets::hide(&join(path, key), text, is_literal)),
+        DeValue::Array(elements) => {
+            let elements = elements.iter().map(|element| value_text(path, key, element.get_ref(), is_literal));
+            return format!("[{}]", Vec::from_iter(elements).join(", "));
+        }
+        DeValue::Table(table) => {
+            let mut members = Vec::new();
+            for (name, member) in table {
+                let shown = value_text(&join(path, key), name.get_ref(), member.get_ref(), is_literal);
+                members.push(format!("{} = {shown}", key_text(name.get_ref())));
+            }
+            return format!("{{ {} }}", members.join(", "));
+        }
+        DeValue::Integer(integer) => integer.to_string(),
+        DeValue::Float(float) => float.to_string(),
+        DeValue::Boolean(boolean) => return boolean.to_string(),
+        DeValue::Datetime(time) => time.to_string(),
+    };
+    let shown = secrets::hide(&join(path, key), &plain, true);
+    if shown == plain { plain } else { quoted(&shown) }
+}

@@ -1,0 +1,78 @@
+//! `[outbox.body]`, `[outbox.headers]` and `[outbox.topics]`, and how `config show` prints a file.
+
+use super::*;
+
+const BODY: &str = "body = { data = '{payload}' }";
+const HIDE_EMAIL: &str = "redact = [{ path = '$.email', action = 'mask' }]";
+const HIDE_HEADER: &str = "redact = [{ header = 'who', action = 'mask' }]";
+
+#[test]
+fn refuses_what_could_change_or_leak_a_record() {
+    for (lines, expected) in [
+        (&["body = { a = 'order-{id}' }"][..], "[placeholder_invalid]"),
+        (&["headers = { a = '{now()}' }"], "no clock"),
+        (&["body = { a = nan }"], "JSON has no such number"),
+        (&["body = {}"], "no members"),
+        (&["merge_payload = true"], "no members to merge"),
+        (&[BODY, "time_format = 'yyyy'"], "no field such as %Y"),
+        (&[BODY, "router = { 'table.expand.json.payload' = true }"], "builds the value too"),
+        (&[BODY, "router = { 'table.fields.additional.placement' = 'id:envelope' }"], "builds the value too"),
+        (&[BODY, "connect = { 'value.converter' = 'JsonConverter' }"], "builds the value too"),
+        (&["headers = { ID = '{id}' }"], "id_column"),
+        (&["headers = { a = '{id}' }", "constant_headers = { A = 'b' }"], "already have this header"),
+        (&["headers = { ce_type = '{type}' }", "cloudevents = { mode = 'binary' }"], "sets ce_type itself"),
+        (&["topics = {}"], "no route is listed"),
+        (&["topics = { a = 'b c' }"], "is not a topic name"),
+        (&["topics = { a = 'b' }", "regex_router = { regex = 'a', replacement = 'b' }"], "list the final names"),
+        (&["topic = '{route}.{route|lower}'"], "choose one"),
+        (&[BODY, HIDE_EMAIL, "registry = { url = 'http://localhost' }"], "remove one of the three"),
+        (&["body = { a = '{e}' }", "json_fields = { e = 'payload:$.email' }", HIDE_EMAIL], "[json_field_redacted]"),
+        (&["body = { a = '{all}' }", "json_fields = { payload = 'all:$.value' }", HIDE_EMAIL], "[json_field_redacted]"),
+        (&["headers = { who = '{name}' }", "body = { a = '{name}' }", HIDE_HEADER], "without redaction"),
+        (&["headers = { who = '{name}', again = '{name}' }", HIDE_HEADER], "without redaction"),
+        (&["headers_column = 'meta'", "body = { a = '{meta}' }", HIDE_HEADER], "without redaction"),
+        (&["headers = { who = '{n}' }", "json_fields = { n = 'payload:$.n' }", HIDE_HEADER], "a part of the payload"),
+    ] {
+        let errors = parse_fake(&with("", &lines.join("\n"))).err().unwrap_or_else(|| panic!("accepted: {lines:?}"));
+        assert!(errors.iter().any(|error| error.reason.contains(expected)), "{lines:?}: {errors:?}");
+    }
+}
+
+#[test]
+fn only_poll_mode_refuses_its_own_columns() {
+    let body = "body = { tries = '{attempt_count}' }";
+    assert!(parse_fake(&with("", body)).is_ok());
+    let errors = parse_fake(&with("mode = 'poll'", body)).unwrap_err();
+    assert!(errors[0].reason.contains("poll mode changes the column \"attempt_count\""), "{errors:?}");
+    assert!(parse_fake(&with("mode = 'poll'", "headers = { event_type = '{kind}' }")).is_ok());
+}
+
+#[test]
+fn warns_about_a_column_that_no_path_redacts() {
+    let warnings = |body: &str| parse_fake(&with("", &format!("{body}\n{HIDE_EMAIL}"))).unwrap().warnings;
+    assert_eq!(warnings("body = { id = '{id}', type = '{type}', data = '{payload}' }"), []);
+    assert!(warnings("body = { to = '{recipient}' }")[0].reason.starts_with("[redaction_incomplete]"));
+}
+
+#[test]
+fn show_prints_each_origin_and_no_secret() {
+    let text = "[source]\nurl = 'postgres://walpost:s3cret@db/app'\n[[outbox]]\ntable = 'public.outbox'\n\
+                topic = '${STAGE}.{route|lower}'\n[outbox.body]\nrev = 1\n[sink]\ntype = 'stdout'\n";
+    let env =
+        Fake::default().with_variable("STAGE", "test").with_variable("WALPOST_HTTP__TOKEN", "s3cret-s3cret-s3cret");
+    let shown = show::of_text(text, &parse_any(text, false, &env).unwrap().settings, &env);
+    let lines = Vec::from_iter(shown.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")));
+    for expected in [
+        r#"name = "walpost" # default"#,
+        r#"url = "postgres://walpost:***@db/app" # file"#,
+        r#"topic = "${STAGE}.{route|lower}" # file"#,
+        r#"key_column = "aggregateid" # default"#,
+        "rev = 1 # file",
+        r#"token = "***" # variable WALPOST_HTTP__TOKEN"#,
+        "in_flight_records = 50000 # default",
+    ] {
+        assert!(lines.iter().any(|line| line == expected), "{expected} in:\n{shown}");
+    }
+    assert!(!shown.contains("s3cret"));
+    DeTable::parse(&shown).unwrap();
+}
