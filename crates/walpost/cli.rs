@@ -264,7 +264,7 @@ struct Status {
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Also print each note, each repeated finding, the instances, the slot and the checkpoint
+    /// Also print each note, each repeated finding, the relay's version and objects, the slot and the checkpoint
     #[arg(long, conflicts_with_all = ["json", "watch"])]
     verbose: bool,
     /// Show the running relay's status page until Ctrl-C

@@ -168,6 +168,7 @@ fn pairs_the_records_of_a_poller_that_writes_no_id() {
     };
     compare(&rig, &[1, 2, 3], &[]).assert_said(5, &[r#"value at $.at from walpost: "then""#, r#"topic: "now""#]);
     compare(&rig, &[1, 2, 3], &["--ignore-member", "at"]).assert_said(0, &["found no difference"]);
+    assert_eq!(counts(&compare(&rig, &[], &["--ignore-member", "at", "--json"])), "missing=3");
     let ended = compare(&rig, &[1, 1, 9, 3], &["--ignore-member", "at", "--json"]);
     assert_eq!(counts(&ended), "altered=1 duplicated=1 matching=2");
 

@@ -167,3 +167,24 @@ fn check_points_from_the_envelope_to_the_body_and_status_names_the_objects() {
     let slot = format!("slot {}", rig.database.name());
     rig.status_of(&relay, &["--verbose"]).assert_said(0, &[&version, &slot, "walpost.checkpoint"]);
 }
+
+#[test]
+fn merging_the_routes_of_open_dead_letters_gets_a_warning() {
+    let mut rig = prepare("wal", &[("topic", "'{route}'"), ("body", "{ n = '{payload}' }")]);
+    rig.configure(|config| config.stdout().outbox_key("order_across_topics", "false"));
+    rig.init();
+    insert(&rig, "a", "bad");
+    insert(&rig, "b", "bad");
+    rig.catch_up();
+    assert!(!rig.call(&["check"]).output.says("[dlq_routing_changed]"));
+    rig.configure(|config| config.outbox_key("topics", "{ a = 'shared', b = 'shared' }"));
+    assert!(rig.call(&["check"]).output.says("[dlq_routing_changed]"));
+
+    rig.call(&["dlq", "drop", "--all", "--yes"]).assert_success();
+    rig.call(&["run", "--drain"]);
+    eventually("the drops", || crate::support::dlq::open(&rig, &[]).is_empty());
+    insert(&rig, "a", "bad");
+    insert(&rig, "b", "bad");
+    rig.catch_up();
+    assert!(!rig.call(&["check"]).output.says("[dlq_routing_changed]"));
+}

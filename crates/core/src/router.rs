@@ -240,8 +240,10 @@ impl Router {
         self.routes.has_distinct_topics() && !self.extensions.orders_across_topics
     }
 
-    /// Returns whether rows of one key with these routes keep their order.
-    pub(crate) fn keeps_order(&self, one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
+    /// Unstable. Returns whether rows of one key with these routes keep their order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keeps_order(&self, one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
         if one == other || self.parks_whole_keys() {
             return true;
         }

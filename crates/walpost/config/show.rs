@@ -9,6 +9,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use walpost_core::router::outbox::Outbox;
 
+use self::secrets::Hider;
 use super::overrides::Overrides;
 use super::raw::{self, Section};
 use super::reader::join;
@@ -38,7 +39,9 @@ pub(crate) fn render(path: &Path, env: &dyn Environment) -> Result<String, Error
 pub(super) fn of_text(text: &str, settings: &Settings, env: &dyn Environment) -> String {
     let (mut root, _) = DeTable::parse_recoverable(text);
     let overrides = Overrides::apply(root.get_mut(), text, env);
-    let mut writer = Writer { settings, overrides, sections: raw::manual(), outbox: None, out: String::new() };
+    let has_webhook = root.get_ref().get("sink").is_some_and(|sink| sink.get_ref().get("webhook").is_some());
+    let mut writer =
+        Writer { settings, overrides, has_webhook, sections: raw::manual(), outbox: None, out: String::new() };
     writer.out += "# The settings in effect. References are not expanded, and *** hides a secret.\n";
     writer.table("", Some(root.get_ref()), false);
     writer.out
@@ -47,6 +50,7 @@ pub(super) fn of_text(text: &str, settings: &Settings, env: &dyn Environment) ->
 struct Writer<'a> {
     settings: &'a Settings,
     overrides: Overrides,
+    has_webhook: bool,
     sections: Vec<Section>,
     /// The outbox whose section is being written.
     outbox: Option<&'a Outbox>,
@@ -65,7 +69,8 @@ impl Writer<'_> {
         entries.sort_by_key(|(name, _)| name.span().start);
         for (name, value) in entries.iter().filter(|(_, value)| !is_section(value.get_ref())) {
             let variable = self.overrides.variable_of(value).map(str::to_owned);
-            let shown = value_text(path, name.get_ref(), value.get_ref(), variable.is_some());
+            let hider = Hider { is_literal: variable.is_some(), has_webhook: self.has_webhook };
+            let shown = value_text(path, name.get_ref(), value.get_ref(), &hider);
             let origin = variable.map_or_else(|| "file".to_owned(), |name| format!("variable {name}"));
             self.line(&key_text(name.get_ref()), &shown, &origin);
         }
@@ -172,18 +177,17 @@ fn quoted(text: &str) -> String {
     quoted
 }
 
-/// `is_literal` is whether `${…}` in the value is plain text, as in that of a variable.
-fn value_text(path: &str, key: &str, value: &DeValue<'_>, is_literal: bool) -> String {
+fn value_text(path: &str, key: &str, value: &DeValue<'_>, hider: &Hider) -> String {
     let plain = match value {
-        DeValue::String(text) => return quoted(&secrets::hide(&join(path, key), text, is_literal)),
+        DeValue::String(text) => return quoted(&hider.hide(&join(path, key), text)),
         DeValue::Array(elements) => {
-            let elements = elements.iter().map(|element| value_text(path, key, element.get_ref(), is_literal));
+            let elements = elements.iter().map(|element| value_text(path, key, element.get_ref(), hider));
             return format!("[{}]", Vec::from_iter(elements).join(", "));
         }
         DeValue::Table(table) => {
             let mut members = Vec::new();
             for (name, member) in table {
-                let shown = value_text(&join(path, key), name.get_ref(), member.get_ref(), is_literal);
+                let shown = value_text(&join(path, key), name.get_ref(), member.get_ref(), hider);
                 members.push(format!("{} = {shown}", key_text(name.get_ref())));
             }
             return format!("{{ {} }}", members.join(", "));
@@ -193,6 +197,6 @@ fn value_text(path: &str, key: &str, value: &DeValue<'_>, is_literal: bool) -> S
         DeValue::Boolean(boolean) => return boolean.to_string(),
         DeValue::Datetime(time) => time.to_string(),
     };
-    let shown = secrets::hide(&join(path, key), &plain, true);
+    let shown = hider.hide(&join(path, key), &plain);
     if shown == plain { plain } else { quoted(&shown) }
 }

@@ -237,6 +237,13 @@ impl Binding {
         documents.chain(filters).chain(record).chain(attributes)
     }
 
+    /// Unstable. Returns the one of the [errors](Self::errors) that is about the key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn key_error(&self) -> Option<&RowError> {
+        self.key.as_ref().err()
+    }
+
     /// Returns the names of the columns whose value the row's record does not preserve.
     pub fn lossy_columns<'a>(
         &'a self,

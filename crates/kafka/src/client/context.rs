@@ -30,6 +30,14 @@ pub(crate) const NEVER_ANSWERED: &str = "start Kafka, or correct bootstrap.serve
 pub(crate) const MISADVERTISED: &str =
     "correct the broker's advertised.listeners, or use a listener that this host can reach";
 
+/// Returns the next step if a login has failed at the broker's certificate. OpenSSL has one error for an unknown CA and
+/// for a wrong host name.
+fn certificate_remedy(cause: &str) -> Option<&'static str> {
+    let remedy = "set ssl.ca.location to the brokers' CA, and use a host name that their certificates have. Setting \
+                  ssl.endpoint.identification.algorithm to none skips only the check of that name";
+    cause.contains("certificate verify failed").then_some(remedy)
+}
+
 /// The state that one client's callbacks share with its producer.
 #[derive(Debug, Default)]
 pub(crate) struct Context {
@@ -207,13 +215,8 @@ impl Context {
             return Some(format!("[kafka_token_unavailable] cannot log in to Kafka at {servers}: {cause}"));
         }
         let cause = connectivity.rejection.as_ref()?;
-        // OpenSSL has one error for an unknown CA and a wrong host name.
-        let remedy = if cause.contains("certificate verify failed") {
-            "set ssl.ca.location to the brokers' CA, and use a host name that their certificates have. Setting \
-             ssl.endpoint.identification.algorithm to none skips only the check of that name"
-        } else {
-            "correct sasl.* or ssl.* under [sink.kafka], or the user's credentials on the brokers"
-        };
+        let remedy = certificate_remedy(cause)
+            .unwrap_or("correct sasl.* or ssl.* under [sink.kafka], or the user's credentials on the brokers");
         Some(format!("[kafka_login_failed] cannot log in to Kafka at {servers}: {cause}; {remedy}"))
     }
 
@@ -282,13 +285,10 @@ impl Connectivity {
         }
         let is_final = self.rejections > 1 && self.is_all_down && !self.has_connected;
         let rejection = self.rejection.as_ref().filter(|_| is_final)?;
-        Some(Failure::new(
-            Class::Configuration,
-            format!(
-                "[kafka_login_failed] cannot log in to any broker: {rejection}; correct security.protocol, sasl.* or \
-                 ssl.* under [sink.kafka]"
-            ),
-        ))
+        let remedy =
+            certificate_remedy(rejection).unwrap_or("correct security.protocol, sasl.* or ssl.* under [sink.kafka]");
+        let reason = format!("[kafka_login_failed] cannot log in to any broker: {rejection}; {remedy}");
+        Some(Failure::new(Class::Configuration, reason))
     }
 
     /// Records an error and returns how to log it.

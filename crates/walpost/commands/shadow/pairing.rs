@@ -1,7 +1,8 @@
 //! Pairs events with the records of a relay that writes no ID header.
 //!
 //! Equal values of a key are paired first, so that one duplicate or one lost event shifts no other pair. The rest of
-//! each key is then paired in order, and finally equal values with another key.
+//! each key is then paired in order, and finally equal values with another key. A record from before the start is never
+//! paired, because an earlier event with the same content would hide that the other relay publishes nothing.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -48,14 +49,10 @@ pub(super) fn pair(events: &[Content], records: &[Candidate]) -> Vec<Option<Pair
     let mut pairing =
         Pairing { events, records, pairs: vec![None; records.len()], is_paired: vec![false; events.len()] };
     pairing.pair_next_of_key();
-    pairing.pair_by(|content| content, pairing.unpaired_records(true), Pair::Equal);
+    pairing.pair_by(|content| content, pairing.unpaired_records(), Pair::Equal);
     pairing.mark_duplicates();
     pairing.pair_by(Content::of_key, pairing.without_backlog(), Pair::Different);
-    // A record can have its row's time, or a clock that is behind.
-    let mut older = pairing.unpaired_records(false);
-    older.reverse();
-    pairing.pair_by(|content| content, older, Pair::Equal);
-    pairing.pair_by(Content::of_value, pairing.unpaired_records(true), Pair::Different);
+    pairing.pair_by(Content::of_value, pairing.unpaired_records(), Pair::Different);
     pairing.pairs
 }
 
@@ -68,9 +65,9 @@ struct Pairing<'a> {
 }
 
 impl Pairing<'_> {
-    fn unpaired_records(&self, is_after_start: bool) -> Vec<usize> {
-        let is_wanted = |index: &usize| self.records[*index].is_after_start == is_after_start;
-        (0..self.records.len()).filter(|index| self.pairs[*index].is_none()).filter(is_wanted).collect()
+    fn unpaired_records(&self) -> Vec<usize> {
+        let is_wanted = |index: &usize| self.records[*index].is_after_start && self.pairs[*index].is_none();
+        (0..self.records.len()).filter(is_wanted).collect()
     }
 
     fn unpaired_events<G: Hash + Eq>(&self, group_of: fn(Content) -> G) -> HashMap<G, VecDeque<usize>> {
@@ -84,7 +81,7 @@ impl Pairing<'_> {
     /// Pairs each record that equals the next event of its key. So a duplicate cannot take a later, equal event.
     fn pair_next_of_key(&mut self) {
         let mut keys = self.unpaired_events(Content::of_key);
-        for index in self.unpaired_records(true) {
+        for index in self.unpaired_records() {
             let content = self.records[index].content;
             let Some(events) = keys.get_mut(&content.of_key()) else { continue };
             if let Some(event) = events.pop_front_if(|event| self.events[*event] == content) {
@@ -111,7 +108,7 @@ impl Pairing<'_> {
         for (index, content) in self.events.iter().enumerate() {
             first_events.entry(*content).or_insert(index);
         }
-        for index in self.unpaired_records(true) {
+        for index in self.unpaired_records() {
             self.pairs[index] = first_events.get(&self.records[index].content).copied().map(Pair::Duplicate);
         }
     }
@@ -123,7 +120,7 @@ impl Pairing<'_> {
         for (record, _) in self.records.iter().zip(&self.pairs).filter(|(_, pair)| pair.is_some()) {
             first_paired.entry((record.content.topic, record.partition)).or_insert(record.offset);
         }
-        let mut remaining = self.unpaired_records(true);
+        let mut remaining = self.unpaired_records();
         let mut counts: HashMap<_, usize> = HashMap::new();
         for index in &remaining {
             *counts.entry(self.records[*index].content.of_key()).or_default() += 1;
@@ -181,7 +178,7 @@ mod tests {
             ("a backlog", "a1 a2", "a7 a8 a9 a2", "- - ~0 =1"),
             ("older records", "a1 a2", "a1< a5< a1", "- - =0"),
             ("an older record with the right value", "a1", "a1< a9", "- ~0"),
-            ("a clock that is behind", "a1", "a1< a1<", "- =0"),
+            ("only older records", "a1", "a1<", "-"),
         ] {
             assert_eq!(paired(events, records), expected, "{case}");
         }

@@ -263,13 +263,9 @@ impl<'a> Tally<'a> {
             }
         }
         let (open, pairs) = self.pair_anonymous();
-        // A record that differs, or that is older, may belong to an earlier event. The event's own can still come.
-        let mut certain = 0;
-        for (pair, Anonymous { found, .. }) in pairs.iter().zip(&self.anonymous) {
-            let is_equal = matches!(pair, Some(Pair::Equal(event)) if *event < open.len());
-            certain += usize::from(is_equal && found.is_after_start);
-        }
-        certain == open.len()
+        // A record that differs may belong to an earlier event, so the event's own can still come.
+        let is_equal = |pair: &&Option<Pair>| matches!(pair, Some(Pair::Equal(event)) if *event < open.len());
+        pairs.iter().filter(is_equal).count() == open.len()
     }
 
     /// Returns the indexes of the events without a record, and the pair of each record without an ID. A pair refers to
@@ -281,14 +277,22 @@ impl<'a> Tally<'a> {
         }
         let mut events = Vec::from_iter(open.iter().map(|index| self.expected[*index].seen.content()));
         events.extend(&self.excluded_contents);
+        let mut row_times = HashSet::new();
+        for Expected { seen, .. } in &self.expected {
+            row_times.extend(seen.fingerprint.timestamp_ms.map(|time| (seen.content(), time)));
+        }
         let mut records = Vec::new();
-        for Anonymous { found: Found { seen, place: (partition, offset), is_after_start, .. }, .. } in &self.anonymous {
-            let content = seen.content();
+        for Anonymous { found, .. } in &self.anonymous {
+            let content = found.seen.content();
+            let (partition, offset) = found.place;
+            // Both relays may date a record by a column, whose time can be long ago.
+            let has_row_time =
+                found.seen.fingerprint.timestamp_ms.is_some_and(|time| row_times.contains(&(content, time)));
             records.push(Candidate {
                 content,
-                partition: *partition,
-                offset: *offset,
-                is_after_start: *is_after_start,
+                partition,
+                offset,
+                is_after_start: found.is_after_start || has_row_time,
             });
         }
         (open, pairing::pair(&events, &records))

@@ -95,7 +95,7 @@ impl Samples {
             return format!("the topic {topic} does not exist; check outbox.topic and bootstrap.servers");
         }
         let has_header = |sample: &Sample| sample.headers.contains_key(*id_header);
-        if !self.0.is_empty() && !self.0.iter().any(has_header) {
+        if self.0.iter().any(|sample| sample.is_after_start) && !self.0.iter().any(has_header) {
             let names: BTreeSet<&String> = self.0.iter().flat_map(|sample| sample.headers.keys()).collect();
             let names: Vec<&String> = names.into_iter().take(HEADERS).collect();
             return format!(
@@ -110,8 +110,8 @@ impl Samples {
                 "the other relay writes IDs such as {theirs:?}, and walpost such as {ours:?}; correct \
                  id_column, or raise --wait if the other relay lags"
             ),
-            None => "the topics have no new records; check that the other relay runs and uses these topics, or raise \
-                     --wait"
+            None => "the topics have no new records; check that the other relay runs and uses these topics, and that \
+                     its clock agrees with the database's, or raise --wait"
                 .to_owned(),
         }
     }

@@ -3,6 +3,8 @@
 use fancy_regex::{Captures, Regex};
 use walpost_postgres::ConnectionSettings;
 
+use crate::config::template::Content;
+
 const HIDDEN: &str = "***";
 
 /// Parts of the names of keys whose whole value is a secret. A command may have one among its arguments.
@@ -23,33 +25,40 @@ const SECRET_NAMES: [&str; 11] = [
 /// The ends of the names of keys that only say where a secret is, or when it expires.
 const PUBLIC_ENDINGS: [&str; 7] = ["_file", ".file", ".location", "url", "_ms", ".ms", ".seconds"];
 
-/// Returns the value of a key, such as `source.url`, as it may be shown. `is_literal` is whether `${…}` in it is plain
-/// text, and no reference.
-pub(super) fn hide(key: &str, value: &str, is_literal: bool) -> String {
-    let key = key.to_lowercase().replace('"', "");
-    let hider = Hider { is_literal };
-    let is_shape = ["outbox.body.", "outbox.headers.", "outbox.topics.", "outbox.json_fields.", "poll.columns."];
-    if is_shape.iter().any(|section| key.starts_with(section)) {
-        return value.to_owned();
-    }
-    let is_public = PUBLIC_ENDINGS.iter().any(|ending| key.ends_with(ending));
-    let is_secret = SECRET_NAMES.iter().any(|name| key.contains(name)) && !is_public;
-    if is_secret || key.contains(".headers.") || hider.is_reference(value) {
-        return hider.whole(value);
-    }
-    match key.as_str() {
-        "source.url" => hider.database(value),
-        "sink.webhook.url" => hider.path(&hider.url(value)),
-        _ if value.contains("://") || key.ends_with("url") || key.ends_with("urls") => hider.url(value),
-        _ => value.to_owned(),
-    }
-}
-
-struct Hider {
-    is_literal: bool,
+/// Hides the secrets of one value.
+pub(super) struct Hider {
+    /// Whether `${…}` in the value is plain text, as in that of a variable.
+    pub(super) is_literal: bool,
+    /// Whether a record's headers become those of an HTTP request, so that a constant one may be a login.
+    pub(super) has_webhook: bool,
 }
 
 impl Hider {
+    /// Returns the value of a key, such as `source.url`, as it may be shown.
+    pub(super) fn hide(&self, key: &str, value: &str) -> String {
+        let key = key.to_lowercase().replace('"', "");
+        let is_in = |sections: &[&str]| sections.iter().any(|section| key.starts_with(section));
+        if is_in(&["outbox.body.", "outbox.topics.", "outbox.json_fields.", "poll.columns."]) {
+            return value.to_owned();
+        }
+        let is_header = is_in(&["outbox.headers.", "outbox.constant_headers."]);
+        if is_in(&["outbox.headers."]) && matches!(Content::parse(value), Ok(Content::Column(_))) {
+            return value.to_owned();
+        }
+        let is_http_header = if is_header { self.has_webhook } else { key.contains(".headers.") };
+        let is_public = PUBLIC_ENDINGS.iter().any(|ending| key.ends_with(ending));
+        let is_secret = SECRET_NAMES.iter().any(|name| key.contains(name)) && !is_public;
+        if is_secret || is_http_header || self.is_reference(value) {
+            return self.whole(value);
+        }
+        match key.as_str() {
+            "source.url" => self.database(value),
+            "sink.webhook.url" => self.webhook(value),
+            _ if value.contains("://") || key.ends_with("url") || key.ends_with("urls") => self.url(value),
+            _ => value.to_owned(),
+        }
+    }
+
     /// Returns whether the text is one reference, without a default.
     fn is_reference(&self, text: &str) -> bool {
         let name = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
@@ -68,7 +77,7 @@ impl Hider {
         let Ok(pattern) = Regex::new(if is_url { PARAMETER } else { KEYWORD }) else { return HIDDEN.to_owned() };
         let replacement = |found: &Captures<'_, str>| format!("{}{}", &found[1], self.whole(&found[2]));
         let Ok(shown) = pattern.try_replacen(text, 0, replacement) else { return HIDDEN.to_owned() };
-        let shown = if is_url { self.login(&shown, true) } else { shown.into_owned() };
+        let shown = if is_url { self.password(&shown) } else { shown.into_owned() };
         // A parameter's name can be percent-encoded.
         let remains = |name: &&str| {
             ConnectionSettings::parameter_in(&shown, name).is_some_and(|value| self.whole(&value) != value)
@@ -76,42 +85,62 @@ impl Hider {
         if ["password", "sslpassword"].iter().any(remains) { HIDDEN.to_owned() } else { shown }
     }
 
-    /// Hides the login and the query of a URL, or of a list of URLs.
-    fn url(&self, text: &str) -> String {
-        let shown = self.login(text, false);
-        match shown.split_once('?') {
-            Some((start, query)) => format!("{start}?{}", self.whole(query)),
-            None => shown,
-        }
-    }
-
-    /// Hides everything from the user's name to the last `@`. A name without a password may be a token.
-    fn login(&self, text: &str, is_name_public: bool) -> String {
-        let start = text.find("://").map_or(0, |at| at + "://".len());
-        let (scheme, rest) = text.split_at(start);
-        let Some((login, host)) = rest.rsplit_once('@') else { return text.to_owned() };
+    /// Hides everything from the end of the user's name to the last `@`.
+    fn password(&self, url: &str) -> String {
+        let (scheme, rest) = split_scheme(url);
+        let Some((login, host)) = rest.rsplit_once('@') else { return url.to_owned() };
         let is_plain = |name: &str| !name.contains(['@', '/', '$']) || self.is_reference(name);
         match login.split_once(':') {
             Some((name, password)) if is_plain(name) => format!("{scheme}{name}:{}@{host}", self.whole(password)),
-            None if is_name_public => text.to_owned(),
-            _ => format!("{scheme}{}@{host}", self.whole(login)),
-        }
-    }
-
-    /// Hides the path of a URL, which some receivers use as their secret.
-    fn path(&self, url: &str) -> String {
-        let start = url.find("://").map_or(0, |at| at + "://".len());
-        let (scheme, rest) = url.split_at(start);
-        match rest.split_once('/') {
-            Some((host, path)) => format!("{scheme}{host}/{}", self.whole(path)),
+            Some(_) => format!("{scheme}{}@{host}", self.whole(login)),
             None => url.to_owned(),
         }
     }
+
+    /// Hides the query and the whole login of a URL, or of a list of URLs. A user's name may be a token.
+    fn url(&self, text: &str) -> String {
+        let (start, query) = text.split_once('?').unwrap_or((text, ""));
+        let (scheme, rest) = split_scheme(start);
+        let mut shown = match rest.rsplit_once('@') {
+            Some((login, host)) => format!("{scheme}{}@{host}", self.whole(login)),
+            None if query.contains('@') => return format!("{scheme}{HIDDEN}"),
+            None => start.to_owned(),
+        };
+        if !query.is_empty() {
+            shown += &format!("?{}", self.whole(query));
+        }
+        shown
+    }
+
+    /// Also hides the path, which some receivers use as their secret.
+    fn webhook(&self, url: &str) -> String {
+        let (scheme, rest) = split_scheme(url);
+        // A reference at the start can end anywhere in the URL.
+        if scheme.is_empty() {
+            let reference = url.split_inclusive('}').next().filter(|start| self.is_reference(start));
+            return format!("{}{HIDDEN}", reference.unwrap_or_default());
+        }
+        let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        let mut shown = self.url(&format!("{scheme}{authority}"));
+        if let Some((separator, secret)) = path.split_at_checked(1) {
+            shown += &format!("{separator}{}", self.whole(secret));
+        }
+        shown
+    }
+}
+
+/// Splits a URL after its `://`. Without that, the first part is empty.
+fn split_scheme(url: &str) -> (&str, &str) {
+    url.split_at(url.find("://").map_or(0, |at| at + "://".len()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn hide(key: &str, value: &str, is_literal: bool) -> String {
+        Hider { is_literal, has_webhook: true }.hide(key, value)
+    }
 
     #[test]
     fn hides_secrets_and_keeps_references() {
@@ -131,8 +160,13 @@ mod tests {
             ("source.password_command", "echo s3", "***"),
             ("source.password_file", "/run/password", "/run/password"),
             ("sink.kafka.\"sasl.password\"", "${file:/run/kafka}", "${file:/run/kafka}"),
-            ("sink.webhook.url", "https://u:s3@h/s3?s3", "https://u:***@h/***"),
-            ("sink.webhook.url", "${BASE}/s3", "${BASE}/***"),
+            ("sink.webhook.url", "https://u:s3@h/s3?s3", "https://***@h/***"),
+            ("sink.webhook.url", "http://h:1/a@s3?b=c@d&token=s3", "http://h:1/***"),
+            ("sink.webhook.proxy", "http://s3:@h", "http://***@h"),
+            ("outbox.headers.X-Key", "s3", "***"),
+            ("outbox.headers.X-Key", "{key}", "{key}"),
+            ("outbox.constant_headers.X-Key", "{s3}", "***"),
+            ("sink.webhook.url", "${BASE}s3", "${BASE}***"),
             ("sink.webhook.url", "https://h?s3", "https://h?***"),
             ("sink.webhook.headers.X-Url", "s3", "***"),
             ("sink.nats.url", "nats://s3@a,nats://u:s3@b", "nats://***@b"),

@@ -4,6 +4,7 @@ use super::*;
 
 const BODY: &str = "body = { data = '{payload}' }";
 const HIDE_EMAIL: &str = "redact = [{ path = '$.email', action = 'mask' }]";
+const HIDE_BAGGAGE: &str = "redact = [{ header = 'baggage', action = 'mask' }]";
 const HIDE_HEADER: &str = "redact = [{ header = 'who', action = 'mask' }]";
 
 #[test]
@@ -31,6 +32,7 @@ fn refuses_what_could_change_or_leak_a_record() {
         (&["headers = { who = '{name}' }", "body = { a = '{name}' }", HIDE_HEADER], "without redaction"),
         (&["headers = { who = '{name}', again = '{name}' }", HIDE_HEADER], "without redaction"),
         (&["headers_column = 'meta'", "body = { a = '{meta}' }", HIDE_HEADER], "without redaction"),
+        (&["trace_column = 't'", "body = { a = '{t}' }", HIDE_BAGGAGE], "without redaction"),
         (&["headers = { who = '{n}' }", "json_fields = { n = 'payload:$.n' }", HIDE_HEADER], "a part of the payload"),
     ] {
         let errors = parse_fake(&with("", &lines.join("\n"))).err().unwrap_or_else(|| panic!("accepted: {lines:?}"));

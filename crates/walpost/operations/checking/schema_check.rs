@@ -81,7 +81,17 @@ pub(crate) fn mismatches(outbox: &Outbox, table: &Table, publications: &[Publica
     let remedy = "add the column, change its type, or name another column in [[outbox]]";
     let subject = format!("outbox {}", outbox.table);
     let binding = outbox.router.bind(&relation, &table.description);
-    binding.errors().map(|error| Finding::parse(codes::COLUMN_MISSING, &subject, &error.reason).also(remedy)).collect()
+    let mut findings = Vec::new();
+    for error in binding.errors() {
+        let finding = Finding::parse(codes::COLUMN_MISSING, &subject, &error.reason).also(remedy);
+        let is_about_key = binding.key_error() == Some(error);
+        findings.push(if is_about_key {
+            finding.also("for records without a key, set has_key = false")
+        } else {
+            finding
+        });
+    }
+    findings
 }
 
 /// Converts a column to the form that the router binds, with a domain resolved to its base type.

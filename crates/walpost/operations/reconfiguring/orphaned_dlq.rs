@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use walpost_core::codes;
 use walpost_core::diagnostics::text_finding::TextFinding;
-use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
+use walpost_core::dlq::{DeadLetter, OnBadRow};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::pgoutput::Message;
-use walpost_core::router::outbox;
+use walpost_core::router::outbox::{self, Outbox};
 
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -66,6 +66,8 @@ pub(crate) async fn unparked_keys(settings: &Settings, tables: &[TableName]) -> 
     let Some(mut admin) = open_whole(settings).await? else { return Ok(Vec::new()) };
     let mut changes = BTreeSet::new();
     let mut oldest: BTreeMap<TableName, i64> = BTreeMap::new();
+    let mut routes_of_keys: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
+    let parks_keys = settings.dead_letter().policy().on_bad_row != OnBadRow::DeadLetter;
     let examine = |entry: Listed| {
         let name = &entry.outbox;
         let outbox = outbox::of_table(settings.all_outboxes(), name);
@@ -78,6 +80,17 @@ pub(crate) async fn unparked_keys(settings: &Settings, tables: &[TableName]) -> 
             && !outbox.router.parks_together(topic, route)
         {
             changes.insert((name.clone(), Change::Routes));
+        }
+        if let (Some(Outbox { router, .. }), Some(key), Some(route)) = (outbox, &entry.key, &entry.route)
+            && parks_keys
+            && !router.extensions().route_mapping.is_empty()
+        {
+            let routes = routes_of_keys.entry((name.clone(), key.clone())).or_default();
+            let is_merged = |other: &String| router.keeps_order(Some(route.as_bytes()), Some(other.as_bytes()));
+            if routes.iter().filter(|other| *other != route).any(is_merged) {
+                changes.insert((name.clone(), Change::MergedRoutes));
+            }
+            routes.insert(route.clone());
         }
         if entry.key.is_some() {
             oldest.entry(name.clone()).or_insert(entry.id);
@@ -106,6 +119,7 @@ pub(crate) async fn unparked_keys(settings: &Settings, tables: &[TableName]) -> 
 enum Change {
     Table,
     Routes,
+    MergedRoutes,
     KeyColumn,
 }
 
@@ -121,6 +135,11 @@ impl Change {
                 codes::DLQ_ROUTING_CHANGED,
                 "rows were parked with order_across_topics or other routes, so new rows of their keys may overtake \
                  them",
+            ),
+            Self::MergedRoutes => (
+                codes::DLQ_ROUTING_CHANGED,
+                "rows of one key were stored under routes that now share their order, but each route's rows are still \
+                 released on their own, so the later ones may overtake the earlier ones",
             ),
             Self::KeyColumn => (
                 codes::DLQ_ROUTING_CHANGED,

@@ -127,7 +127,7 @@ impl ShapedCell {
             (Some(PointInTime::UnixMicros(micros)), _) => format.formatter.format(micros),
             _ => None,
         };
-        let problem = "[value_unreadable] is infinite or after the year 9999, so time_format cannot write it";
+        let problem = "[value_unreadable] is infinite or later than 9999-12-30, so time_format cannot write it";
         let text = text.ok_or_else(|| self.column.error(problem))?;
         Ok(Some(Value::Text(text.into_bytes().into())))
     }

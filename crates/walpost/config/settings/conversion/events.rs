@@ -236,7 +236,12 @@ impl Conversion<'_> {
             let copies = published.iter().filter(|other| overlap(router, other, column));
             copies.count() > usize::from(source == Some(column))
         };
-        let copied = source.into_iter().chain(&router.extensions().headers_column).find(is_copied);
+        let is_of_trace = ["traceparent", "tracestate", "baggage"].iter().any(|own| own.eq_ignore_ascii_case(&name));
+        let trace_column = router.extensions().trace_column.as_ref().filter(|_| is_of_trace);
+        // Released files may have a placement of the trace column, so only a shape is refused for it.
+        let shaped_trace =
+            trace_column.filter(|column| shape.names().iter().any(|other| overlap(router, other, column)));
+        let copied = source.into_iter().chain(&router.extensions().headers_column).find(is_copied).or(shaped_trace);
         if is_identifying || EventLabel::shows(&name) || name.eq_ignore_ascii_case("id") {
             let reason = format!(
                 "[config_conflict] the header {name:?} cannot be redacted, because its value identifies the event in \
@@ -255,7 +260,10 @@ impl Conversion<'_> {
                  redaction; remove it from the body, the other headers or the placements"
             );
             self.error(field, reason);
-        } else if source.is_none() && router.extensions().headers_column.is_none() && !name.starts_with("trace") {
+        } else if source.or(trace_column).is_none()
+            && router.extensions().headers_column.is_none()
+            && !name.starts_with("trace")
+        {
             self.warn(field, format!("no column is published as the header {name:?}; check the name"));
         }
         Some(name)
