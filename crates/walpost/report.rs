@@ -207,9 +207,9 @@ impl Route {
     fn limit_text(&self) -> String {
         match (self.limit.events, self.limit.bytes) {
             (Some(events), None) => format!("limits.events_per_second limits the rate to {events}"),
-            (None, Some(bytes)) => format!("[limits] limits the rate to {}/s", HumanBytes(bytes.get())),
+            (None, Some(bytes)) => format!("limits.bytes_per_second limits the rate to {}/s", HumanBytes(bytes.get())),
             (Some(events), Some(bytes)) => {
-                format!("[limits] limits the rate to {events} events/s and {}/s", HumanBytes(bytes.get()))
+                format!("the section [limits] limits the rate to {events} events/s and {}/s", HumanBytes(bytes.get()))
             }
             (None, None) => String::new(),
         }

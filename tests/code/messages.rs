@@ -84,6 +84,7 @@ fn every_finding_of_the_relay_is_passing_or_lasting() {
         "dlq_orphaned_store",
         "enqueue_exists",
         "enqueue_unsupported",
+        "envelope_changes_payload",
         "http_address_in_use",
         "outbox_rows_deleted",
         "pattern_not_published",

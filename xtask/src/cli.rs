@@ -16,8 +16,8 @@ Benchmark options:
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka, deferring,
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,
-                     protobuf, json-schema, cloudevents-binary, cloudevents-structured, mask, hash,
-                     encrypt, wrk, webhook, load-tool, rabbitmq, nats, redis, sqs, baseline,
+                     protobuf, json-schema, cloudevents-binary, cloudevents-structured, body, mask,
+                     hash, encrypt, wrk, webhook, load-tool, rabbitmq, nats, redis, sqs, baseline,
                      poll-baseline, debezium-server, uncompressed
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20],
                      and in cluster [default: 2 or 10, by the load]

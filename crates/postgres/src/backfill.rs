@@ -5,12 +5,12 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field, lsn, table_name};
 use crate::continuity::RecordStore;
-use crate::poll::sql::oid_of;
 use crate::snapshot::{Cursor, Selection};
 
 /// The format version of a row, and of the record that an exactly-once relay writes to Kafka.

@@ -1,7 +1,21 @@
-//! Subqueries that take the place of PostgreSQL's own functions, because those lock tables.
+//! Subqueries that take the place of PostgreSQL's own functions, because those lock tables or need a privilege.
 //!
 //! `pg_partition_tree` locks each partition. From PostgreSQL 16, `pg_get_publication_tables` and its view lock each
 //! published table. Both would therefore wait for any migration.
+
+use walpost_core::table::TableName;
+
+use crate::client::identifier::quote_literal;
+
+/// Returns a subquery for a table's OID. Unlike a cast to `regclass`, it needs no privilege.
+pub(crate) fn oid_of(table: &TableName) -> String {
+    format!(
+        "(SELECT c.oid FROM pg_class c \
+         WHERE relnamespace = (SELECT n.oid FROM pg_namespace n WHERE nspname = {}::name) AND relname = {}::name)",
+        quote_literal(&table.schema),
+        quote_literal(&table.table)
+    )
+}
 
 /// Returns a query for the OIDs of a table and of its partitions, as the column `relid`.
 pub(crate) fn partition_tree(table_oid: &str) -> String {

@@ -203,7 +203,7 @@ fn reports_stream_error_after_earlier_frames_and_ignores_later_ones() {
     run(async {
         let fatal = message(b'E', b"SFATAL\0C57P01\0Mgone\0Dwhy\0Hwait\0\0");
         for (end, class, pattern) in [
-            (fatal, Class::ShuttingDown, "gone (why) [SQLSTATE 57P01]; hint: wait"),
+            (fatal, Class::ShuttingDown, "gone (why) [SQLSTATE 57P01] (the server's hint: wait)"),
             (message(b'C', b"COPY 0\0"), Class::Transient, "[postgres_stream_ended]"),
             (message(b'c', b""), Class::Transient, "[postgres_stream_ended]"),
             (message(b'Z', b"I"), Class::Unforeseen, "[postgres_protocol_error] … 'Z'"),

@@ -8,11 +8,10 @@ use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use super::inspect::Table;
-use crate::catalog_sql::partition_tree;
+use crate::catalog_sql::{oid_of, partition_tree};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::client::sql::Session;
-use crate::poll::sql::oid_of;
 
 const OLD_DAYS: u32 = 30;
 

@@ -16,12 +16,12 @@ use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, do_block, quote_literal};
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field, table_name};
 use crate::objects::RelayTable;
-use crate::poll::sql::oid_of;
 use crate::xid::NEXT;
 
 const FORMAT_VERSION: i32 = 1;

@@ -8,10 +8,11 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
-use super::sql::{Sql, oid_of, with_partitions};
+use super::sql::{Sql, with_partitions};
 use super::{PolledTable, indexes};
 use crate::admin::inspect;
 use crate::admin::sessions::on_standby;
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::Session;

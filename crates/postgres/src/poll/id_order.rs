@@ -5,7 +5,8 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 
 use super::PolledTable;
-use super::sql::{Sql, oid_of, with_partitions};
+use super::sql::{Sql, with_partitions};
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, TextRow, field};

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 
 use super::lease::is_fresh;
-use super::sql::{after, oid_of};
+use super::sql::after;
 use super::{Instance, PolledTable, indexes};
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, TextRow};

@@ -8,7 +8,8 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 
 use super::PolledTable;
-use super::sql::{Sql, oid_of};
+use super::sql::Sql;
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};

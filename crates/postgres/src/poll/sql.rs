@@ -13,6 +13,7 @@ use walpost_core::table::TableName;
 use super::time::TimeColumn;
 use super::{Columns, Options, Statuses};
 use crate::admin::inspect::Table;
+use crate::catalog_sql::oid_of;
 use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
@@ -330,16 +331,6 @@ pub(crate) fn prepare_triggers(table: &TableName, shape: Option<&Table>) -> Stri
 pub(super) fn version(writer: &str) -> String {
     let file = "coalesce(pg_relation_filenode(tableoid), 0)::int8";
     format!("((({file} << 32) | {writer}::text::int8) # {SERVER_HISTORY})")
-}
-
-/// Returns a subquery for a table's OID. Unlike a cast to `regclass`, it needs no privilege.
-pub(crate) fn oid_of(table: &TableName) -> String {
-    format!(
-        "(SELECT c.oid FROM pg_class c \
-         WHERE relnamespace = (SELECT n.oid FROM pg_namespace n WHERE nspname = {}::name) AND relname = {}::name)",
-        quote_literal(&table.schema),
-        quote_literal(&table.table)
-    )
 }
 
 /// Returns a query for the OIDs of a table and of its partitions. Unlike `pg_partition_tree`, it takes no lock.

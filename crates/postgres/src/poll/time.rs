@@ -10,8 +10,9 @@ use walpost_core::connect::postgres_text::Kind;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
-use super::sql::{after, oid_of};
+use super::sql::after;
 use crate::admin::inspect::Table;
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::Session;

@@ -13,8 +13,9 @@
 
 use std::collections::BTreeSet;
 
-use super::sql::{Sql, oid_of};
+use super::sql::Sql;
 use super::{Columns, PolledTable};
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{BACKGROUND_WRITE, Session};

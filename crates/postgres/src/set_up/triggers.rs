@@ -11,12 +11,12 @@ use walpost_core::table::TableName;
 use super::PollSource;
 use super::plan::subject_of;
 use super::polled_table::NewTable;
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::{do_block, quote_literal, quote_table};
 use crate::client::sql::{Session, field};
 use crate::objects::outboxes::for_table;
 use crate::objects::{Functions, without_schema};
-use crate::poll::sql::oid_of;
 
 /// Returns an expression for a role that could use the triggers to act as `owner`, or NULL if there is none.
 fn other_role(owner: &str) -> String {

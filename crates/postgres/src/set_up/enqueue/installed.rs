@@ -5,11 +5,11 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::Session;
 use crate::objects::functions::enqueue_name;
-use crate::poll::sql::oid_of;
 
 /// Returns a finding if the outbox's function already inserts into another table, whose writers it would redirect.
 pub(crate) async fn other_target(session: &Session, outbox: &Outbox) -> Result<Option<Finding>, Error> {

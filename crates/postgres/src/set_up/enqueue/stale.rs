@@ -13,11 +13,11 @@ use walpost_core::table::TableName;
 use super::installed::other_target;
 use crate::admin::inspect::Table;
 use crate::admin::inspect::table::table_shape;
+use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::client::sql::{Session, field};
 use crate::objects::functions::enqueue_name;
-use crate::poll::sql::oid_of;
 
 const SOURCES: &str = "
 SELECT prosrc FROM pg_proc WHERE proname = $1::text::name AND pronamespace = to_regnamespace('walpost') ORDER BY oid";

@@ -4,12 +4,13 @@ use futures_util::future::try_join_all;
 use walpost_core::table::TableName;
 
 use crate::admin::inspect::{self, Table};
+use crate::catalog_sql::oid_of;
 use crate::catalog_sql::published_tables;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{Session, field, table_name};
 use crate::own_records::erased::may_read;
-use crate::poll::sql::{Sql, oid_of, with_partitions};
+use crate::poll::sql::{Sql, with_partitions};
 use crate::poll::{self, Options, Statuses};
 use crate::set_up::access::foreign_code::{self, ForeignCode, Part};
 use crate::set_up::{Caller, PollSource, triggers};

@@ -218,6 +218,7 @@ impl Shipped {
             assert!(is_replay || !session.is_probe(ticket), "a row of the stream counts as a probe");
             assert_eq!(session.commit_time(ticket).is_none(), is_replay, "only a replay has no commit time");
             assert!(session.label(ticket).message_id.is_some(), "a record in flight has no label");
+            assert!(session.topic(ticket).is_some(), "a record in flight has no topic");
         }
     }
 }
