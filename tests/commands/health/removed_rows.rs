@@ -117,7 +117,7 @@ fn without_triggers_a_truncation_is_reported_and_a_rewrite_is_not() {
     shop.rig.sql("TRUNCATE outbox");
     shop.write(120, "n");
     shop.call("run --drain").assert_success();
-    assert!(shop.call("status").output.says(&format!("{LOSS} … truncated")));
+    eventually("the statistics", || shop.call("status").output.says(&format!("{LOSS} … truncated")));
     shop.rig.sql(&suggested_sql(&shop, "UPDATE walpost.publisher"));
     assert_quiet(&shop, LOSS);
 }
