@@ -128,8 +128,8 @@ fn without_triggers_a_few_rollbacks_before_a_truncation_are_only_a_note() {
     let (shop, _receiver) = shop_and_receiver("poll");
     shop.rig.sql(DROP_TRIGGERS);
     shop.call("run --drain").assert_success();
-    shop.write(80, "n");
-    shop.rig.sql("BEGIN; SELECT walpost.enqueue('order', 'k', 'Changed', '1') FROM generate_series(1, 15); ROLLBACK");
+    shop.write(90, "n");
+    shop.rig.sql("BEGIN; SELECT walpost.enqueue('order', 'k', 'Changed', '1') FROM generate_series(1, 11); ROLLBACK");
     shop.call("run --drain").assert_success();
     shop.rig.sql("TRUNCATE outbox");
     eventually("the note", || shop.call("check").output.says(&format!("note: {LOSS}")));

@@ -35,7 +35,7 @@ pub(crate) const STATISTICS_DELAY: Duration = Duration::from_secs(11);
 const MIN_DELETES: i64 = 10;
 
 /// The statistics count rolled-back inserts too. Up to one insert in this many is taken for one.
-const INSERTS_PER_ROLLBACK: i64 = 4;
+const INSERTS_PER_ROLLBACK: i64 = 8;
 
 /// The counters start again after this many marks, so that a long healthy past does not hide new deletes.
 const RESTART_UPDATES: i64 = 100;
