@@ -19,13 +19,13 @@ const ALL: &[SinkType] = &[
     SinkType::Other(&walpost_redis::KIND),
     SinkType::Other(&walpost_aws::SQS),
     SinkType::Other(&walpost_aws::SNS),
+    SinkType::Other(&walpost_pubsub::KIND),
     SinkType::Stdout,
     SinkType::Null,
 ];
 
 /// The same list for the reference page. A test compares the two.
-pub(crate) const NAMES: &str =
-    r#"`"kafka"`, `"webhook"`, `"rabbitmq"`, `"nats"`, `"redis"`, `"sqs"`, `"sns"`, `"stdout"` or `"null"`"#;
+pub(crate) const NAMES: &str = r#"`"kafka"`, `"webhook"`, `"rabbitmq"`, `"nats"`, `"redis"`, `"sqs"`, `"sns"`, `"pubsub"`, `"stdout"` or `"null"`"#;
 
 impl SinkType {
     pub(crate) fn word(self) -> &'static str {

@@ -204,7 +204,7 @@ fn poll_mode() {
 #[test]
 #[ignore = "slow: rounds of random faults"]
 fn other_destinations() {
-    for sink in ["rabbitmq", "nats", "redis", "sqs", "sns"] {
+    for sink in ["rabbitmq", "nats", "redis", "sqs", "sns", "pubsub"] {
         survives(destinations::start(sink, Nodes::One).unwrap(), "wal");
     }
 }

@@ -54,3 +54,9 @@ fn sqs_survives_chaos() {
 fn sns_survives_chaos() {
     survives_chaos("sns");
 }
+
+#[test]
+#[ignore = "slow: injects every fault once"]
+fn pubsub_survives_chaos() {
+    survives_chaos("pubsub");
+}

@@ -22,6 +22,8 @@ pub(super) const PRODUCT: &[&str] = &[
     "crates/nats/src",
     "crates/redis/src",
     "crates/aws/src",
+    "crates/google/src",
+    "crates/pubsub/src",
     "crates/webhook/src",
     "crates/walpost",
     "crates/inbox",

@@ -48,6 +48,7 @@ contract! { #[ignore = "slow: waits for several retries"] nats }
 contract! { #[ignore = "slow: waits for several retries"] redis }
 contract! { #[ignore = "slow: starts a JVM for each mode"] sqs }
 contract! { #[ignore = "slow: starts moto for each mode"] sns }
+contract!(pubsub);
 
 fn in_modes(modes: &[&str], sink: &str, test: fn(&str, &mut dyn Server)) {
     for mode in modes {

@@ -7,6 +7,7 @@ use walpost_testkit::consumer::Consumer;
 use walpost_testkit::destinations::{Aws, Nats, Nodes, PASSWORD, RabbitMq, Redis, Server as _, USER};
 use walpost_testkit::servers::{Authentication, Kafka, Postgres, Stop, Tool};
 
+use crate::support::emulator::emulator;
 use crate::support::manual::{blocks, read, root};
 use crate::support::rig::LIMIT;
 use crate::support::shell::{Shell, commands_and_output, section};
@@ -27,7 +28,7 @@ impl Newcomer {
         postgres.endpoint().psql("postgres", "CREATE DATABASE shop").unwrap();
         let mut shell = Shell::new();
         shell.before(&format!("PATH='{}':$PATH", postgres.programs().display()));
-        shell.before("export WALPOST_HTTP__LISTEN=off AWS_EC2_METADATA_DISABLED=true");
+        shell.before("export WALPOST_HTTP__LISTEN=off AWS_EC2_METADATA_DISABLED=true GCE_METADATA_HOST=127.0.0.1:1");
         Self { shell, postgres }
     }
 
@@ -178,4 +179,15 @@ fn sqs_and_sns() {
         newcomer.shell.follow(&page);
         newcomer.follows_check(&page, variable, &format!("aws {sink}"));
     }
+}
+
+#[test]
+#[ignore = "slow: starts a JVM"]
+fn pubsub() {
+    let Some(emulator) = emulator() else { return };
+    let mut newcomer = Newcomer::new();
+    newcomer.shell.add_tool("curl", Tool::CURL);
+    let page = newcomer.page("docs/pubsub.md", &[(":8085", &format!(":{}", emulator.port()))]);
+    newcomer.shell.follow(&page);
+    newcomer.follows_check(&page, "WALPOST_OUTBOX__TOPIC=other", "curl -X PUT");
 }

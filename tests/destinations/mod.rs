@@ -6,6 +6,7 @@ mod first_event;
 mod http;
 mod nats;
 mod order;
+mod pubsub;
 mod quiet;
 mod rabbitmq;
 mod redis;

@@ -24,7 +24,7 @@ macro_rules! destinations {
     };
 }
 
-destinations!(webhook rabbitmq nats redis sqs sns);
+destinations!(webhook rabbitmq nats redis sqs sns pubsub);
 
 #[test]
 #[ignore = "slow: starts two brokers"]

@@ -1,5 +1,7 @@
 //! The Kafka logins that are cargo features. `cargo xtask features` runs these tests.
 
+mod broker;
+mod google;
 #[cfg(feature = "kerberos")]
 mod kerberos;
 #[cfg(feature = "msk-iam")]

@@ -2,18 +2,13 @@
 //!
 //! The credentials are dummies, and neither side may ask a metadata service.
 
-use std::io::{self, Read, Write};
-use std::net::TcpListener;
 use std::process::Command;
-use std::sync::mpsc::channel;
-use std::thread;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use openssl::ssl::{SslAcceptor, SslFiletype, SslMethod};
-use walpost_testkit::relay::toml_string;
-use walpost_testkit::servers::{Certificates, Need, install, services_folder};
+use walpost_testkit::servers::{Need, install, services_folder};
 
+use super::broker;
 use crate::support::credentials::{guarded, set_source_url};
 use crate::support::rig::{LIMIT, Rig};
 
@@ -62,49 +57,11 @@ fn parts(token: &str) -> Vec<String> {
     parts
 }
 
-/// Plays a broker up to the client's first SASL message, and returns that message.
-fn first_sasl_message(mut stream: impl Read + Write) -> io::Result<String> {
-    loop {
-        let mut length = [0; 4];
-        stream.read_exact(&mut length)?;
-        let mut request = vec![0; u32::from_be_bytes(length) as usize];
-        stream.read_exact(&mut request)?;
-        let body: &[u8] = match request[1] {
-            // ApiVersions v3: no error; ApiVersions 0-3, Metadata 0-1, SaslHandshake 0-1, SaslAuthenticate 0-1.
-            18 => &[
-                0, 0, 5, 0, 18, 0, 0, 0, 3, 0, 0, 3, 0, 0, 0, 1, 0, 0, 17, 0, 0, 0, 1, 0, 0, 36, 0, 0, 0, 1, 0, 0, 0,
-                0, 0, 0,
-            ],
-            // SaslHandshake: no error, one mechanism.
-            17 if request.ends_with(b"OAUTHBEARER") => b"\0\0\0\0\0\x01\0\x0bOAUTHBEARER",
-            _ => return Ok(String::from_utf8_lossy(&request).into_owned()),
-        };
-        stream.write_all(&[&u32::try_from(4 + body.len()).unwrap().to_be_bytes(), &request[4..8], body].concat())?;
-    }
-}
-
 #[test]
 fn msk_token_matches_the_reference_signer() {
     let mut rig = Rig::ready("msk", &["public.outbox"]);
-    let certificates = Certificates::make(rig.walpost.folder()).unwrap();
-    let mut tls = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).unwrap();
-    tls.set_certificate_chain_file(&certificates.certificate).unwrap();
-    tls.set_private_key_file(&certificates.key, SslFiletype::PEM).unwrap();
-    let (tls, listener, (sender, messages)) = (tls.build(), TcpListener::bind("127.0.0.1:0").unwrap(), channel());
-    let properties = [
-        ("bootstrap.servers", listener.local_addr().unwrap().to_string()),
-        ("security.protocol", "sasl_ssl".to_owned()),
-        ("ssl.ca.location", certificates.authority.display().to_string()),
-        ("sasl.mechanism", "AWS_MSK_IAM".to_owned()),
-        ("sasl.aws.region", "eu-west-1".to_owned()),
-    ];
-    for (name, value) in &properties {
-        rig.configure(|config| config.set("sink.kafka", name, &toml_string(value)));
-    }
-    thread::spawn(move || {
-        let mut streams = listener.incoming().filter_map(|socket| tls.accept(socket.ok()?).ok());
-        sender.send(streams.find_map(|stream| first_sasl_message(stream).ok()).unwrap())
-    });
+    let tokens = broker::stand_in(&mut rig, "AWS_MSK_IAM");
+    rig.configure(|config| config.set("sink.kafka", "sasl.aws.region", "'eu-west-1'"));
 
     NO_CREDENTIALS.into_iter().for_each(|(name, value)| rig.walpost.set_variable(name, value));
     rig.start().wait_for_log("[kafka_token_unavailable] … cannot load AWS credentials", LIMIT).unwrap();
@@ -112,8 +69,7 @@ fn msk_token_matches_the_reference_signer() {
     CREDENTIALS.into_iter().for_each(|(name, value)| rig.walpost.set_variable(name, value));
     rig.configure(|config| config.set("log", "level", r#""trace""#));
     let relay = rig.start();
-    let message = messages.recv_timeout(LIMIT).unwrap();
-    let token = message.split_once("auth=Bearer ").and_then(|(_, rest)| rest.split('\x01').next()).expect(&message);
+    let token = &tokens.recv_timeout(LIMIT).unwrap();
     let ours = parts(token);
     let signed_at = ours.iter().find_map(|part| part.strip_prefix("X-Amz-Date=")).unwrap();
     assert_eq!(ours, parts(&reference_token(signed_at)));

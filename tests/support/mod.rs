@@ -4,6 +4,7 @@ pub(crate) mod archive;
 pub(crate) mod cpus;
 pub(crate) mod credentials;
 pub(crate) mod dlq;
+pub(crate) mod emulator;
 pub(crate) mod event_log;
 pub(crate) mod events;
 pub(crate) mod exactly_once;

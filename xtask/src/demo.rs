@@ -51,6 +51,8 @@ pub(crate) enum Sink {
     Sqs,
     /// moto, which stands in for Amazon SNS.
     Sns,
+    /// walpost's own stand-in for Google Pub/Sub.
+    Pubsub,
 }
 
 impl Sink {
@@ -229,7 +231,7 @@ fn build(sink: Sink) -> Result<()> {
         Sink::Kafka => Some(Need::Kafka),
         Sink::Sqs => Some(Need::Java),
         Sink::Webhook | Sink::Sns => Some(Need::Python),
-        Sink::Stdout | Sink::Rabbitmq | Sink::Nats | Sink::Redis => None,
+        Sink::Stdout | Sink::Rabbitmq | Sink::Nats | Sink::Redis | Sink::Pubsub => None,
     };
     install(&[&[Need::Build, Need::Postgres], of_sink.as_slice()].concat())?;
     match sink {

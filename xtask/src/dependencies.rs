@@ -57,12 +57,18 @@ mod tests {
             names
         };
         let destinations = ["aws", "nats", "rabbitmq", "redis", "webhook"];
-        let libraries = ["core", "events", "http", "import", "kafka", "postgres", "shell", "sink"];
+        let libraries = ["core", "events", "google", "http", "import", "kafka", "postgres", "pubsub", "shell", "sink"];
         let mut all: Vec<_> = libraries.iter().chain(&destinations).map(|name| format!("walpost-{name}")).collect();
         all.sort();
         assert_eq!(workspace("walpost"), all);
         assert_eq!(workspace("walpost-events"), ["walpost-core"]);
-        assert_eq!(workspace("walpost-kafka"), ["walpost-core", "walpost-http", "walpost-shell"]);
+        assert_eq!(workspace("walpost-kafka"), ["walpost-core", "walpost-google", "walpost-http", "walpost-shell"]);
+        assert_eq!(workspace("walpost-google"), ["walpost-http", "walpost-shell"]);
+        assert_eq!(
+            workspace("walpost-pubsub"),
+            ["walpost-core", "walpost-google", "walpost-http", "walpost-shell", "walpost-sink"]
+        );
+        assert!(!dependencies_of("walpost").iter().any(|name| name.starts_with("google-") || name == "reqwest"));
         assert_eq!(workspace("walpost-postgres"), ["walpost-core", "walpost-shell"]);
         assert_eq!(workspace("walpost-sink"), ["walpost-core", "walpost-http", "walpost-shell"]);
         assert_eq!(workspace("walpost-import"), ["walpost-core", "walpost-http", "walpost-shell", "walpost-sink"]);

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use rdkafka::bindings::rd_kafka_t;
 use rdkafka::error::KafkaError;
+use walpost_google::{Login, Service};
 use walpost_http::oauth::{FETCH_LIMIT, from_command};
 
 use crate::bearer::{State, Token, TokenError, TokenReceiver, Tokens, lock};
@@ -74,9 +75,11 @@ impl<C> Drop for Authenticated<C> {
 /// Starts the thread that renews the token. It ends when it finds that the settings and all clients are gone.
 fn start_thread(settings: Settings, state: Weak<Mutex<State>>) -> std::io::Result<()> {
     let renew = move || {
+        // It keeps its token between two fetches, and does nothing unless it is the source.
+        let google = Login::new(Service::Kafka, None);
         let mut retry_wait = SHORTEST_WAIT;
         while let Some(state) = state.upgrade() {
-            let fetched = fetch(&settings);
+            let fetched = fetch(&settings, &google);
             let wait = fetched.as_ref().map_or(retry_wait, |token| token.renew_after.max(SHORTEST_WAIT));
             retry_wait = if fetched.is_ok() { SHORTEST_WAIT } else { (2 * retry_wait).min(LONGEST_RETRY_WAIT) };
             lock(&state).update(fetched);
@@ -89,16 +92,23 @@ fn start_thread(settings: Settings, state: Weak<Mutex<State>>) -> std::io::Resul
 }
 
 /// Gets a token, with the current contents of the secret files.
-fn fetch(settings: &Settings) -> Result<Token, TokenError> {
+fn fetch(settings: &Settings, google: &Login) -> Result<Token, TokenError> {
     let settings = settings.with_current_secrets().map_err(TokenError::Unavailable)?;
     match Source::of(&settings).map_err(|error| TokenError::Refused(error.to_string()))? {
         Some(Source::Oidc(endpoint)) => block_on(&endpoint.to_string(), endpoint.fetch()),
         Some(Source::File(path)) => file::read(&path),
         Some(Source::Command(command)) => block_on(TOKEN_COMMAND, from_command(TOKEN_COMMAND, &command)),
+        Some(Source::Google) => block_on("Google's login", google_token(google)),
         #[cfg(feature = "msk-iam")]
         Some(Source::Msk { region }) => block_on("the AWS credential chain", msk::fetch(region)),
         None => Err(TokenError::Refused("no token source is configured".to_owned())),
     }
+}
+
+async fn google_token(login: &Login) -> Result<Token, TokenError> {
+    // The login's own limit must end first, because it then replaces a session that hangs.
+    let access = login.access(FETCH_LIMIT - SHORTEST_WAIT).await?;
+    Ok(walpost_google::kafka::token(&access))
 }
 
 /// Runs a request to `what` within the time limit.

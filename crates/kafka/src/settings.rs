@@ -320,7 +320,9 @@ impl Settings {
     /// Returns the properties that librdkafka gets. walpost handles its own ones itself.
     pub(crate) fn native_properties(&self) -> impl Iterator<Item = (&str, &str)> {
         self.properties().filter(|(name, _)| !properties::is_own(name)).map(|property| match property {
-            (name @ "sasl.mechanism", token_source::MSK_MECHANISM) => (name, "OAUTHBEARER"),
+            (name @ "sasl.mechanism", token_source::MSK_MECHANISM | token_source::GOOGLE_MECHANISM) => {
+                (name, "OAUTHBEARER")
+            }
             property => property,
         })
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
@@ -29,6 +30,13 @@ pub const SHORT_RETENTION_SECONDS: u64 = 86_400;
 #[must_use]
 pub fn unsafe_setting(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
     Finding::warning(codes::DESTINATION_UNSAFE, subject, message, remedy)
+}
+
+/// Returns the warning about a topic that discards each event which it acknowledges. Unlike a weak setting, this is a loss
+/// that is happening, so the running relay does not call itself healthy.
+#[must_use]
+pub fn discarding(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
+    Finding::warning(codes::DESTINATION_DISCARDS, subject, message, remedy)
 }
 
 /// Returns whether a server's version is known to be before this major and minor version.
@@ -109,7 +117,9 @@ impl Audit {
 }
 
 fn report_unsafe_setting(finding: Finding, logged: &mut BTreeSet<String>) {
-    if finding.code != codes::DESTINATION_UNSAFE {
+    let is_loss = finding.code == codes::DESTINATION_DISCARDS;
+    let is_weak_setting = finding.code == codes::DESTINATION_UNSAFE && finding.severity != Severity::Note;
+    if !is_loss && !is_weak_setting {
         return;
     }
     if logged.len() >= MAX_WARNINGS {
@@ -118,5 +128,9 @@ fn report_unsafe_setting(finding: Finding, logged: &mut BTreeSet<String>) {
     if logged.insert(finding.to_string()) {
         log_finding!(&finding);
     }
-    lasting::show_setting(finding, Lifetime::UNLESS_RENEWED);
+    if is_loss {
+        lasting::show(finding, Lifetime::UNLESS_RENEWED);
+    } else {
+        lasting::show_setting(finding, Lifetime::UNLESS_RENEWED);
+    }
 }

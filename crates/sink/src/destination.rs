@@ -29,6 +29,11 @@ pub trait Destination: Send + Sync {
         None
     }
 
+    /// Returns whether [`Connection::send_run`] also takes messages without a key, if they have the same topic.
+    fn batches_keyless_records(&self) -> bool {
+        false
+    }
+
     /// Fails if a message could never be sent. `walpost check` tries existing rows with it.
     ///
     /// # Errors

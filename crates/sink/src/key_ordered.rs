@@ -74,8 +74,10 @@ impl KeyOrdered {
     /// Creates the sink of the relay with this name. It connects when the caller first waits for reports.
     pub fn new(destination: Arc<dyn Destination>, reload: Reload, relay: &str, retries: Retries) -> Self {
         let start = Moment::since_origin(Duration::ZERO);
+        let mut queues = Queues::new(destination.concurrency(), destination.requests(), retries);
+        queues.batches_keyless_records = destination.batches_keyless_records();
         Self {
-            queues: Queues::new(destination.concurrency(), destination.requests(), retries),
+            queues,
             destination,
             reload,
             relay: relay.into(),

@@ -17,7 +17,7 @@ mod template;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use audit::{SHORT_RETENTION_SECONDS, blocked, closed_route, is_older, unsafe_setting, untested};
+pub use audit::{SHORT_RETENTION_SECONDS, blocked, closed_route, discarding, is_older, unsafe_setting, untested};
 pub use destination::{Connection, Destination, ErrorKind, Pending, SendError};
 pub use key_ordered::{KeyOrdered, Reload};
 pub use kind::{

@@ -3,6 +3,8 @@
 //! No destination refuses the successors of a failed message, so each key has at most one unanswered run: a single
 //! record, or several of one topic that the destination stores atomically. A failure withdraws the later records of its key.
 //! The caller publishes them again, and the failed one then waits here for its backoff while other keys go on.
+//!
+//! Records without a key have no order. If the destination allows it, those of one topic form a run too.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -55,6 +57,7 @@ pub(crate) struct Queues {
     limit: Limit,
     pub(crate) orders_across_topics: bool,
     pub(crate) defers_closed_routes: bool,
+    pub(crate) batches_keyless_records: bool,
     ambiguous_attempts: u32,
     /// The later records of each key whose first one is new, delayed or open.
     successors: HashMap<OrderKey, VecDeque<(Ticket, Arc<Record>)>>,
@@ -71,7 +74,7 @@ pub(crate) struct Queues {
     pub(crate) reports: Vec<Delivery>,
 }
 
-/// Consecutive records of one key, under the ticket of the first.
+/// Consecutive records of one key, or records without a key, under the ticket of the first.
 pub(crate) struct Run {
     pub(crate) ticket: Ticket,
     pub(crate) first: Arc<Record>,
@@ -93,6 +96,7 @@ impl Queues {
             limit: Limit::new(concurrency, requests),
             orders_across_topics: false,
             defers_closed_routes: false,
+            batches_keyless_records: false,
             ambiguous_attempts: retries.ambiguous_attempts,
             successors: HashMap::new(),
             new: BTreeMap::new(),
@@ -119,6 +123,9 @@ impl Queues {
 
     /// Asks for more records only while too few keys have one, because busy keys may fill a small window.
     pub(crate) fn window(&self, now: Moment) -> Window {
+        if self.new.values().next().is_some_and(|oldest| self.is_batched_without_key(oldest)) {
+            return Window::for_records(READ_AHEAD);
+        }
         if self.new.len() >= self.concurrency {
             return Window::for_records(2 * self.concurrency);
         }
@@ -143,7 +150,15 @@ impl Queues {
         if is_retry {
             self.open_retries += 1;
         }
-        let later = if is_retry { Vec::new() } else { self.take_successors(&record, max_run(&record.topic)) };
+        let max_run = max_run(&record.topic);
+        let later = match (self.is_batched_without_key(&record), is_retry) {
+            (true, false) => take_keyless(&mut self.new, &record, max_run, |ticket| Some(*ticket)),
+            (true, true) => {
+                take_keyless(&mut self.delayed, &record, max_run, |(at, ticket)| (*at <= now).then_some(*ticket))
+            }
+            (false, false) => self.take_successors(&record, max_run),
+            (false, true) => Vec::new(),
+        };
         let records = later.iter().map(|(_, record)| Arc::clone(record)).collect();
         self.open.insert(ticket, Attempt { record: Arc::clone(&record), later, started_at: now, is_retry });
         Some(Run { ticket, first: record, later: records })
@@ -188,7 +203,13 @@ impl Queues {
             Err(ErrorKind::Throttled(_)) if !is_retry => self.limit.throttled(started_at, now),
             Err(_) => {}
         }
-        let undelivered = later.split_off(*outcome.as_ref().unwrap_or(&0));
+        let mut undelivered = later.split_off(*outcome.as_ref().unwrap_or(&0));
+        if self.is_batched_without_key(&record) {
+            for (_, delivered) in &later {
+                self.history.succeeded(delivered, started_at);
+            }
+            self.finish_keyless(std::mem::take(&mut undelivered), outcome.as_ref().err(), now);
+        }
         let outcome = outcome.map(drop).map_err(|error| self.classify(&record, error, now));
         if outcome.is_ok() {
             self.history.succeeded(&record, started_at);
@@ -208,6 +229,22 @@ impl Queues {
         self.reports.extend(tickets(later).map(|ticket| Delivery { ticket, outcome: Ok(()) }));
     }
 
+    /// Handles the records without a key that their run has not delivered. If the run has failed through no fault of its
+    /// first record, they have failed too. Otherwise each would start another run at once, without a backoff.
+    fn finish_keyless(&mut self, undelivered: Vec<(Ticket, Arc<Record>)>, error: Option<&SendError>, now: Moment) {
+        let concerns_one_record =
+            |error: &SendError| matches!(error.kind, ErrorKind::Unfit | ErrorKind::Rejected | ErrorKind::Ambiguous);
+        for (ticket, record) in undelivered {
+            match error {
+                Some(error) if !concerns_one_record(error) => {
+                    let failure = self.classify(&record, error.clone(), now);
+                    self.reports.push(Delivery { ticket, outcome: Err(failure) });
+                }
+                _ => self.schedule(ticket, record),
+            }
+        }
+    }
+
     /// Withdraws every record that is not open. No record may be pushed until the open ones have ended too.
     pub(crate) fn withdraw_waiting(&mut self) {
         let new = std::mem::take(&mut self.new).into_keys();
@@ -218,11 +255,17 @@ impl Queues {
 
     /// Gives up on the open records, whose outcomes stay unknown.
     pub(crate) fn withdraw_open(&mut self) {
+        // A run without a key that has ended since `withdraw_waiting` may have put records back.
+        self.withdraw_waiting();
         let reason = || Diagnostic::new(codes::RECORD_WITHDRAWN, "the sink was reset before the answer arrived");
         for (ticket, attempt) in std::mem::take(&mut self.open) {
             self.reports.extend(withdrawn(std::iter::once(ticket).chain(tickets(attempt.later)), reason));
         }
         self.open_retries = 0;
+    }
+
+    fn is_batched_without_key(&self, record: &Record) -> bool {
+        self.batches_keyless_records && record.key.is_none()
     }
 
     /// Records without a key have no order.
@@ -283,6 +326,35 @@ impl Queues {
         };
         Failure::new(class, message.to_string())
     }
+}
+
+/// Removes the records that can join `first` in a run without a key. It searches only as many records as a run can have,
+/// and stops at the first one for which `ticket_if_due` returns `None`.
+fn take_keyless<Place: Ord + Copy>(
+    queue: &mut BTreeMap<Place, Arc<Record>>,
+    first: &Record,
+    max_run: usize,
+    ticket_if_due: impl Fn(&Place) -> Option<Ticket>,
+) -> Vec<(Ticket, Arc<Record>)> {
+    let mut bytes = first.weight();
+    let mut places = Vec::new();
+    let mut taken = Vec::new();
+    for (place, record) in queue.iter().take(max_run - 1) {
+        let Some(ticket) = ticket_if_due(place) else { break };
+        if record.key.is_some() || record.topic != first.topic {
+            continue;
+        }
+        bytes += record.weight();
+        if bytes > MAX_RUN_BYTES {
+            break;
+        }
+        places.push(*place);
+        taken.push((ticket, Arc::clone(record)));
+    }
+    for place in places {
+        queue.remove(&place);
+    }
+    taken
 }
 
 fn tickets(records: impl IntoIterator<Item = (Ticket, Arc<Record>)>) -> impl Iterator<Item = Ticket> {

@@ -3,8 +3,10 @@
 mod aws;
 mod client;
 mod front;
+mod google;
 mod http;
 mod nats;
+mod pubsub;
 mod rabbitmq;
 mod redis;
 mod webhook;
@@ -14,8 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use self::redis::Redis;
 pub use aws::Aws;
 pub use front::Front;
+pub use google::{ACCOUNT, Credentials, Google, TOKEN_PREFIX};
 pub use http::{HttpServer, Reply, Request};
 pub use nats::Nats;
+pub use pubsub::{Emulator, PROJECT, PubSub, PubSubState, Role};
 pub use rabbitmq::RabbitMq;
 pub use webhook::Webhook;
 
@@ -117,6 +121,7 @@ pub fn start(sink: &str, nodes: Nodes) -> Result<Box<dyn Server>, Error> {
         "redis" => Ok(Box::new(Redis::start(nodes, "")?)),
         "sqs" => Ok(Box::new(Aws::sqs()?)),
         "sns" => Ok(Box::new(Aws::sns()?)),
+        "pubsub" => Ok(Box::new(PubSub::start()?)),
         other => Err(Error::Options(format!("there is no test server for the sink {other:?}"))),
     }
 }

@@ -171,14 +171,15 @@ impl Walpost {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig=KILL", "--"]).arg(&self.program).args(arguments).arg("-c").arg(self.file());
         for (name, _) in std::env::vars_os() {
-            if name
-                .to_str()
-                .is_some_and(|name| ["PG", "WALPOST", "OTEL_", "NOTIFY_"].iter().any(|start| name.starts_with(start)))
-            {
+            if name.to_str().is_some_and(|name| {
+                ["PG", "WALPOST", "OTEL_", "NOTIFY_", "GOOGLE_", "PUBSUB_"].iter().any(|start| name.starts_with(start))
+            }) {
                 // These could point the relay at the developer's own servers.
                 command.env_remove(name);
             }
         }
+        // No test may ask a real metadata server for a token. Nothing listens on this port.
+        command.env("GCE_METADATA_HOST", "127.0.0.1:1");
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command.env("RUST_BACKTRACE", "1").current_dir(self.directory.path());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -93,7 +93,7 @@ impl Overrides {
             let value = without_stray_line_break(&name, &value).to_owned();
             // That is how an operator runs one command as another role.
             if name == "WALPOST_SOURCE__URL" && ConnectionSettings::parameter_in(&value, "password").is_some() {
-                remove(root.get_mut("source"), &["password_file", "password_command", "aws_iam"]);
+                remove(root.get_mut("source"), &["password_file", "password_command", "aws_iam", "google_iam"]);
             }
             if set(root, &path_of(&name), value, FIRST + overrides.names.len()).is_some() {
                 overrides.names.push(name);
@@ -149,7 +149,7 @@ impl Overrides {
 pub(super) fn remove_database(root: &mut DeTable<'_>) {
     remove(
         root.get_mut("source"),
-        &["password_file", "password_command", "aws_iam", "sslmode", "sslrootcert", "sslcert", "sslkey"],
+        &["password_file", "password_command", "aws_iam", "google_iam", "sslmode", "sslrootcert", "sslcert", "sslkey"],
     );
     set_placeholder(root, "WALPOST_SOURCE__URL", "postgres://none@localhost/none");
 }

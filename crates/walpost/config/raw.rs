@@ -175,12 +175,15 @@ section! {
         /// A shell command that prints the password. Use it for short-lived credentials such as IAM tokens. walpost
         /// runs it with `/bin/sh -c` for each connection, and it must finish within the connect timeout. Conflicts with
         /// `password_file` and with a password in `url`.
-        password_command: Option<Text> = None, "\"gcloud sql generate-login-token\"" | "\"/usr/local/bin/database-token\"";
+        password_command: Option<Text> = None, "\"vault kv get -field=password secret/walpost\"" | "\"/usr/local/bin/database-token\"";
         /// Logs in to Amazon RDS or Aurora with an IAM token instead of a password. walpost signs a new token for each
         /// connection, with the AWS SDK's default credentials. Needs `sslmode` `require` or stricter.
         aws_iam: bool = false, "true" | "false";
         /// The region for `aws_iam`. Defaults to the one in the host's name, and then to `AWS_REGION`.
         aws_region: Option<Text> = None, "\"eu-west-1\"" | "\"us-east-1\"";
+        /// Logs in to Google Cloud SQL as an IAM user instead of with a password. The tokens come from
+        /// [Application Default Credentials](google.md). Needs `sslmode` `require` or stricter.
+        google_iam: bool = false, "true" | "false";
         /// The TLS mode, as in libpq. `prefer` uses TLS if the server offers it, and `require` fails without TLS.
         /// `verify-ca` also verifies the certificate's issuer, and `verify-full` verifies the host name too. Use
         /// `verify-full` on an untrusted network. Defaults to `PGSSLMODE`, then `prefer`. If `url` has a mode too, the

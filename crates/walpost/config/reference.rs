@@ -85,7 +85,7 @@ A command that deletes something refuses an empty variable that selects its data
 | `WALPOST_SINK__TYPE` | `type` under `[sink]`, which is required |
 | `WALPOST_SINK__KAFKA__BOOTSTRAP_SERVERS` | `bootstrap.servers`; in the names of Kafka's and Debezium's options, `_` stands for a dot |
 
-A password in `WALPOST_SOURCE__URL` replaces the file's `password_file`, `password_command` or `aws_iam`, so one
+A password in `WALPOST_SOURCE__URL` replaces the file's `password_file`, `password_command` or IAM login, so one
 command can run as
 another role.
 

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::thread::sleep;
 use std::time::Duration;
 
-use walpost_testkit::destinations::Reply;
+use walpost_testkit::destinations::{self, Credentials, Reply};
 use walpost_testkit::ordinary::{Mode, ROUTE, Role};
 use walpost_testkit::proxy::Proxy;
 use walpost_testkit::relay::Says as _;
@@ -39,14 +39,17 @@ incidents! {
     wrong_security_protocol: [], slow [kafka_wal, kafka_poll];
     unreachable_advertised_address: [], slow [kafka_wal, kafka_poll];
     topic_is_missing: [], slow [kafka_wal, kafka_poll];
-    receiver_answers_404: [webhook_wal], slow [webhook_poll];
-    receiver_answers_429: [webhook_wal], slow [webhook_poll];
-    receiver_answers_500: [webhook_wal], slow [webhook_poll];
-    two_causes_at_once: [webhook_wal], slow [webhook_poll];
-    cause_changes: [webhook_wal], slow [webhook_poll];
+    receiver_answers_404: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
+    receiver_answers_429: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
+    receiver_answers_500: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
+    two_causes_at_once: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
+    cause_changes: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
+    role_is_revoked: [], slow [pubsub_wal, pubsub_poll];
+    key_is_revoked: [], slow [pubsub_wal, pubsub_poll];
+    topic_has_no_subscription: [], slow [pubsub_wal, pubsub_poll];
     scheduled_event_is_late: [], slow [webhook_poll];
-    event_has_failed: [webhook_wal], slow [webhook_poll, kafka_wal, kafka_poll];
-    backlog_drains: [webhook_wal], slow [webhook_poll, kafka_wal, kafka_poll];
+    event_has_failed: [webhook_wal], slow [webhook_poll, kafka_wal, kafka_poll, pubsub_wal, pubsub_poll];
+    backlog_drains: [webhook_wal], slow [webhook_poll, kafka_wal, kafka_poll, pubsub_wal, pubsub_poll];
     outbox_is_locked: [webhook_wal], slow [webhook_poll, kafka_wal, kafka_poll];
     slot_nears_its_limit: [webhook_wal], slow [];
     old_transaction_fills_the_slot: [webhook_wal], slow [kafka_wal];
@@ -69,6 +72,14 @@ fn webhook_wal() -> Site {
 
 fn webhook_poll() -> Site {
     Site::new(Mode::Poll, Destination::Webhook)
+}
+
+fn pubsub_wal() -> Site {
+    Site::new(Mode::Wal, Destination::PubSub)
+}
+
+fn pubsub_poll() -> Site {
+    Site::new(Mode::Poll, Destination::PubSub)
 }
 
 const NOT_READY: &str = "WalpostNobodyPublishes";
@@ -151,7 +162,8 @@ fn receiver_answers_404(mut site: Site) {
     site.start();
     site.insert("refund", "42");
     let causes = &["answered 404"];
-    let expected = Expected { causes, remote: causes, hint: "receiver", alert: waiting_alert(&site) };
+    let hint = site.receiver().hint_for(404);
+    let expected = Expected { causes, remote: causes, hint, alert: waiting_alert(&site) };
     let status = site.assert_shown(&expected);
     assert!(!(status.says("to the DLQ") && status.says("go out by themselves")), "{status}");
     site.create_topic("refund");
@@ -159,14 +171,15 @@ fn receiver_answers_404(mut site: Site) {
 }
 
 fn receiver_answers_429(site: Site) {
-    receiver_refuses(site, 429, "limits.events_per_second");
+    receiver_refuses(site, 429);
 }
 
 fn receiver_answers_500(site: Site) {
-    receiver_refuses(site, 500, "receiver");
+    receiver_refuses(site, 500);
 }
 
-fn receiver_refuses(mut site: Site, answer: u16, hint: &str) {
+fn receiver_refuses(mut site: Site, answer: u16) {
+    let hint = site.receiver().hint_for(answer);
     site.receiver().fail_keys(&[("1", Reply::Status(answer)), ("2", Reply::Status(answer))]);
     site.start();
     site.insert(ROUTE, "1");
@@ -197,7 +210,7 @@ fn two_causes_at_once(mut site: Site) {
     site.insert(ROUTE, "down");
     let causes = &["answered 404", "answered 503"];
     let remote = remote(&site, &["answered 404", "[destination_failed]"], causes);
-    let expected = Expected { causes, remote, hint: "receiver", alert: NOT_READY };
+    let expected = Expected { causes, remote, hint: site.receiver().hint_for(503), alert: NOT_READY };
     site.assert_shown(&expected);
     site.receiver().fail_keys(&[]);
     site.wait_for("the end of one cause", || !site.page().says("answered 503") && !site.status().says("answered 503"));
@@ -210,10 +223,50 @@ fn cause_changes(mut site: Site) {
     site.receiver().fail_keys(&[("42", Reply::Status(503))]);
     site.start();
     site.insert("refund", "42");
-    site.wait_for("the first cause", || site.page().says("503 Service"));
+    site.wait_for("the first cause", || site.page().says("answered 503"));
     site.receiver().fail_keys(&[]);
-    let has_changed = |view: &str| view.says("404 Not") && !view.says("503 Service");
+    let has_changed = |view: &str| view.says("answered 404") && !view.says("answered 503");
     site.wait_for("only the second cause", || has_changed(&site.page()) && has_changed(&site.status()));
+}
+
+fn role_is_revoked(mut site: Site) {
+    site.start();
+    site.pubsub().state().role = destinations::Role::None;
+    site.insert(ROUTE, "42");
+    let causes = &["403 PERMISSION_DENIED"];
+    let expected = Expected { causes, remote: causes, hint: "roles/pubsub.publisher", alert: waiting_alert(&site) };
+    site.assert_shown(&expected);
+    site.pubsub().state().role = destinations::Role::Publisher;
+    site.assert_ended(&expected);
+}
+
+fn key_is_revoked(mut site: Site) {
+    site.start();
+    site.insert(ROUTE, "1");
+    site.shop.call(&["wait"]).unwrap().assert_success();
+    site.pubsub().google().revoke().unwrap();
+    site.insert(ROUTE, "42");
+    let causes = &["[destination_denied] … 401"];
+    let remote = remote(&site, &["[destination_denied]"], causes);
+    let expected = Expected { causes, remote, hint: "its key", alert: NOT_READY };
+    site.assert_shown(&expected);
+    site.pubsub().google().file(Credentials::Key).unwrap();
+    site.assert_ended(&expected);
+}
+
+fn topic_has_no_subscription(mut site: Site) {
+    site.pubsub().state().subscriptions.clear();
+    site.start();
+    site.insert(ROUTE, "42");
+    let causes = &["[destination_discards] … discards them"];
+    let expected =
+        Expected { causes, remote: &[], hint: "gcloud pubsub subscriptions create", alert: "WalpostFinding" };
+    site.assert_shown(&expected);
+    site.create_topic(ROUTE);
+    // Otherwise, the warning would last for three minutes after the last check that found the problem.
+    site.start();
+    site.insert(ROUTE, "42");
+    site.assert_ended(&expected);
 }
 
 fn scheduled_event_is_late(mut site: Site) {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::thread;
 
 use serde_json::json;
-use walpost_testkit::destinations::{Server as _, Webhook};
+use walpost_testkit::destinations::{PubSub, Reply, Server, Webhook};
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::relay::{Config, Relay, Says as _, Walpost, ask};
 use walpost_testkit::servers::{PostgresEndpoint, Tool, free_port, wait_until};
@@ -18,6 +18,40 @@ use crate::support::rig::{LIMIT, WALPOST, eventually};
 pub(super) enum Destination {
     Kafka,
     Webhook,
+    PubSub,
+}
+
+/// A destination other than Kafka.
+pub(super) enum Receiver {
+    Webhook(Webhook),
+    PubSub(PubSub),
+}
+
+impl Receiver {
+    fn server(&self) -> &dyn Server {
+        match self {
+            Self::Webhook(server) => server,
+            Self::PubSub(server) => server,
+        }
+    }
+
+    /// Gives these keys these answers, and accepts all others.
+    pub(super) fn fail_keys(&self, answers: &[(&str, Reply)]) {
+        match self {
+            Self::Webhook(server) => server.fail_keys(answers),
+            Self::PubSub(server) => server.fail_keys(answers),
+        }
+    }
+
+    /// Returns a part of the hint for this HTTP status.
+    pub(super) fn hint_for(&self, status: u16) -> &'static str {
+        match (self, status) {
+            (_, 429) => "limits.events_per_second",
+            (Self::Webhook(_), _) => "receiver",
+            (Self::PubSub(_), 404) => "gcloud pubsub topics create",
+            (Self::PubSub(_), _) => "service health",
+        }
+    }
 }
 
 /// What the views must say while an incident lasts.
@@ -36,7 +70,7 @@ pub(super) struct Site {
     relay: Option<Relay>,
     pub(super) shop: Ordinary,
     pub(super) mode: Mode,
-    receiver: Option<Webhook>,
+    receiver: Option<Receiver>,
     address: SocketAddr,
 }
 
@@ -48,12 +82,14 @@ impl Site {
         site.set("http", "listen", &format!("'{address}'"));
         site.set("http", "stalled_after_ms", "2000");
         site.set("log", "style", "'brief'");
-        if destination == Destination::Webhook {
-            let receiver = Webhook::start().unwrap();
-            site.change_destination(|config| receiver.configure(config, &receiver.ports()));
-            site.receiver = Some(receiver);
-            site.create_topic(ROUTE);
-        }
+        let receiver = match destination {
+            Destination::Kafka => return site,
+            Destination::Webhook => Receiver::Webhook(Webhook::start().unwrap()),
+            Destination::PubSub => Receiver::PubSub(PubSub::start().unwrap()),
+        };
+        site.change_destination(|config| receiver.server().configure(config, &receiver.server().ports()));
+        site.receiver = Some(receiver);
+        site.create_topic(ROUTE);
         site
     }
 
@@ -66,13 +102,18 @@ impl Site {
         self.shop.sql(Role::Relay, "DELETE FROM walpost.destination").unwrap();
     }
 
-    pub(super) fn receiver(&self) -> &Webhook {
+    pub(super) fn receiver(&self) -> &Receiver {
         self.receiver.as_ref().unwrap()
+    }
+
+    pub(super) fn pubsub(&self) -> &PubSub {
+        let Receiver::PubSub(server) = self.receiver() else { panic!("this site has another destination") };
+        server
     }
 
     pub(super) fn create_topic(&self, route: &str) {
         match &self.receiver {
-            Some(receiver) => receiver.create_topic(&self.shop.topic(route)).unwrap(),
+            Some(receiver) => receiver.server().create_topic(&self.shop.topic(route)).unwrap(),
             None => self.shop.create_topic(route).unwrap(),
         }
     }

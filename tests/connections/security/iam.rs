@@ -1,4 +1,4 @@
-//! The IAM login of RDS, through a stand-in that asks for the token and then forwards to a real server.
+//! The IAM logins of RDS and Cloud SQL, through a stand-in that asks for the token and then forwards to a real server.
 //!
 //! The credentials are dummies, and neither walpost nor botocore may ask a metadata service.
 
@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use openssl::ssl::{SslAcceptor, SslFiletype, SslMethod};
+use walpost_testkit::destinations::{Credentials, Google, TOKEN_PREFIX};
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Certificates, Need, install, services_folder};
 
@@ -76,8 +77,8 @@ fn serve(mut socket: TcpStream, tls: &SslAcceptor, upstream: u16, tokens: &Sende
     }
 }
 
-/// Points the relay at a new stand-in. Returns its port, and the token of each connection.
-fn stand_in(rig: &mut Rig) -> (u16, Receiver<String>) {
+/// Points the relay at a new stand-in, and turns on this key. Returns its port, and the token of each connection.
+fn stand_in(rig: &mut Rig, key: &str) -> (u16, Receiver<String>) {
     let certificates = Certificates::make(rig.walpost.folder()).unwrap();
     let mut tls = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).unwrap();
     tls.set_certificate_chain_file(&certificates.certificate).unwrap();
@@ -95,7 +96,7 @@ fn stand_in(rig: &mut Rig) -> (u16, Receiver<String>) {
         }
     });
     let url = toml_string(&format!("postgres://postgres@127.0.0.1:{port}/{}", rig.database.name()));
-    rig.configure(|config| config.set("source", "url", &url).set("source", "aws_iam", "true"));
+    rig.configure(|config| config.set("source", "url", &url).set("source", key, "true"));
     for (name, value) in NO_CREDENTIALS {
         rig.walpost.set_variable(name, value);
     }
@@ -119,7 +120,7 @@ fn parts(token: &str) -> Vec<&str> {
 fn each_connection_logs_in_over_tls_with_the_token_that_botocore_signs() {
     let mut rig = events_rig("iam").0;
     rig.init();
-    let (port, tokens) = stand_in(&mut rig);
+    let (port, tokens) = stand_in(&mut rig, "aws_iam");
     call(&rig, "config check").assert_said(3, &["must not travel without TLS"]);
     rig.configure(|config| config.set("source", "sslmode", "'require'"));
     call(&rig, "config check").assert_said(3, &["source.aws_region"]);
@@ -153,4 +154,40 @@ fn each_connection_logs_in_over_tls_with_the_token_that_botocore_signs() {
         python.args(["-c", REFERENCE, signed_at, &port.to_string()]).env_clear().envs(NO_CREDENTIALS).envs(CREDENTIALS);
         assert_eq!(ours, parts(&output_of(&mut python)));
     }
+}
+
+#[test]
+fn cloud_sql_gets_a_token_that_is_good_only_for_a_login() {
+    let mut rig = events_rig("google_iam").0;
+    rig.init();
+    let (_, tokens) = stand_in(&mut rig, "google_iam");
+    let google = Google::start().unwrap();
+    google.log_in(&mut rig.walpost, Credentials::MetadataServer).unwrap();
+    call(&rig, "config check").assert_said(3, &["must not travel without TLS"]);
+    rig.configure(|config| config.set("source", "sslmode", "'require'").set("log", "level", "'trace'"));
+    for credentials in [
+        Credentials::MetadataServer,
+        Credentials::User,
+        Credentials::FederatedImpersonation,
+        Credentials::KeyImpersonation,
+    ] {
+        google.log_in(&mut rig.walpost, credentials).unwrap();
+        let drained = call(&rig, "run --drain");
+        assert!(drained.status.success() && !drained.log.contains(TOKEN_PREFIX), "{}", drained.log);
+        let mut used = Vec::from_iter(tokens.try_iter());
+        used.dedup();
+        assert_eq!(used.len(), 1, "all connections share a token");
+        assert_eq!(google.scope_of(&used[0]).unwrap(), "https://www.googleapis.com/auth/sqlservice.login");
+    }
+
+    google.set_metadata_account("shop.svc.id.goog");
+    for (credentials, cause) in [
+        (Credentials::Key, "a service account's key"),
+        (Credentials::FederationFromFile, "no service account"),
+        (Credentials::MetadataServer, "iam.gke.io/gcp-service-account"),
+    ] {
+        google.log_in(&mut rig.walpost, credentials).unwrap();
+        call(&rig, "check").assert_said(5, &["[iam_token_failed]", cause]);
+    }
+    assert_eq!(tokens.try_iter().count(), 0);
 }

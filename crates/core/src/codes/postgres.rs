@@ -58,7 +58,8 @@ section! {
         Advice::cause(Severity::Error, "The PostgreSQL login fails", "the-relay-keeps-reconnecting",
             "Correct the password file, the role or `pg_hba.conf`.");
     IAM_TOKEN_FAILED = "iam_token_failed":
-        "`source.aws_iam` found no AWS credentials. See [IAM login](managed-services.md#iam-login).";
+        "`source.aws_iam` or `source.google_iam` got no token. See the logins for \
+         [AWS](managed-services.md#iam-login) and [Google](google.md#cloud-sql).";
     PASSWORD_COMMAND_FAILED = "password_command_failed":
         "`source.password_command` did not print a password. Run it by hand.";
     PASSWORD_RELOAD_FAILED = "password_reload_failed" (Lasting):

@@ -19,6 +19,17 @@ pub(super) const SERVER: Group = Group {
              imported file.";
         "debezium.sink.kafka.producer.*", "", "1.2" .. "", Same: "set in `[sink.kafka]`.";
         "debezium.sink.kafka.*", "", "1.2" .. "", Needless: "walpost waits for every delivery.";
+        "debezium.sink.pubsub.ordering.key", "", "2.6" .. "", Decide:
+            "walpost orders the events of each key, and not all events together. For one order, give all rows one key.";
+        "debezium.sink.pubsub.null.key", "default", "1.2" .. "", Decide:
+            "walpost publishes an event without a key with no ordering key, so such events have no order.";
+        "debezium.sink.pubsub.batch.*", "", "1.9" .. "", Needless: "walpost batches the events that are waiting.";
+        "debezium.sink.pubsub.flowcontrol.*", "", "1.9" .. "", Needless: "`[limits]` bounds the events in flight.";
+        "debezium.sink.pubsub.retry.*", "", "1.9" .. "", Needless: "retries follow `[retry]`.";
+        "debezium.sink.pubsub.wait.*", "", "2.3" .. "", Needless: "walpost waits for every delivery.";
+        "debezium.sink.pubsub.concurrency.*", "", "3.1" .. "", Needless: "walpost needs no thread for a request.";
+        "debezium.sink.pubsub.compression.*", "", "3.1" .. "", Needless: "walpost does not compress its requests.";
+        "debezium.sink.pubsub.channel.*", "", "1.9" .. "", Needless: "walpost does not use gRPC.";
         "debezium.sink.*", "", "1.2" .. "", Cannot:
             "only the address, the credentials and the timeout of a sink are carried over. Retries follow `[retry]`.";
         "debezium.format.key", "json", "1.2" .. "", Same:

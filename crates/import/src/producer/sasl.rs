@@ -10,6 +10,8 @@ const MECHANISM: &str = "sasl.mechanism";
 const JAAS: &str = "sasl.jaas.config";
 const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
 const MSK: &str = "AWS_MSK_IAM";
+const GOOGLE: &str = "GOOGLE_IAM";
+const GOOGLE_HANDLER: &str = "GcpLoginCallbackHandler";
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const TOKEN_FILE: &str = "sasl.oauthbearer.token.file";
 
@@ -53,6 +55,7 @@ const HANDLERS: &[&str] = &[
     "JaasClientOauthLoginCallbackHandler",
     "IAMClientCallbackHandler",
     "IAMOAuthBearerLoginCallbackHandler",
+    GOOGLE_HANDLER,
 ];
 
 /// Login options that need no equivalent.
@@ -75,6 +78,7 @@ pub(super) fn import(properties: &mut Properties, servers: &str, draft: &mut Dra
     }
     let required: &[&str] = match mechanism.as_str() {
         "OAUTHBEARER" => token_source(&mut found, has_custom_handler, draft),
+        GOOGLE => &[],
         MSK if servers.contains(".amazonaws.com") => &[],
         MSK => &["sasl.aws.region"],
         _ if is_readable => &[],
@@ -94,7 +98,9 @@ fn mechanism(properties: &mut Properties, draft: &mut Draft) -> String {
     let has_sasl = properties.get("security.protocol").unwrap_or_default().to_ascii_uppercase().starts_with("SASL_");
     let is_iam =
         properties.get(LOGIN_HANDLER).is_some_and(|class| class.ends_with(".IAMOAuthBearerLoginCallbackHandler"));
+    let is_google = properties.get(LOGIN_HANDLER).is_some_and(|class| simple_name(class) == GOOGLE_HANDLER);
     let mechanism = match properties.take(MECHANISM) {
+        Some(_) if is_google => GOOGLE.to_owned(),
         Some(_) if is_iam => MSK.to_owned(),
         Some(mechanism) => mechanism,
         None if has_sasl => "GSSAPI".to_owned(),
@@ -108,7 +114,7 @@ fn mechanism(properties: &mut Properties, draft: &mut Draft) -> String {
             "this build has no IAM authentication; use the release archive or build walpost with --features msk-iam, \
              then delete the next line.",
         ),
-        "PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" | "OAUTHBEARER" | "GSSAPI" | MSK => None,
+        "PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" | "OAUTHBEARER" | "GSSAPI" | MSK | GOOGLE => None,
         _ if has_reference(&mechanism) => None,
         _ => Some("walpost does not support this mechanism; configure another one."),
     };

@@ -46,7 +46,11 @@ impl Settings {
     /// # Errors
     /// The mechanism is missing, unknown or not compiled in, or its token source is incomplete.
     pub fn check_sasl_mechanism(&self) -> Result<(), SettingError> {
-        let optional = [(cfg!(feature = "msk-iam"), ", AWS_MSK_IAM"), (cfg!(feature = "kerberos"), ", GSSAPI")];
+        let optional = [
+            (cfg!(feature = "msk-iam"), ", AWS_MSK_IAM"),
+            (walpost_google::IS_BUILT_IN, ", GOOGLE_IAM"),
+            (cfg!(feature = "kerberos"), ", GSSAPI"),
+        ];
         let optional: String =
             optional.into_iter().filter_map(|(is_built_in, name)| is_built_in.then_some(name)).collect();
         let remedy = format!(
@@ -60,9 +64,8 @@ impl Settings {
             Some("OAUTHBEARER") if matches!(source, Ok(None)) && !has_native_source => {
                 token_source::missing_source_message()
             }
-            None | Some("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" | "OAUTHBEARER" | token_source::MSK_MECHANISM) => {
-                return source.map(drop);
-            }
+            None | Some("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" | "OAUTHBEARER") => return source.map(drop),
+            Some(token_source::MSK_MECHANISM | token_source::GOOGLE_MECHANISM) => return source.map(drop),
             Some("GSSAPI" | "") if cfg!(feature = "kerberos") => return source.map(drop),
             Some("GSSAPI") => "this build has no GSSAPI (Kerberos); build walpost with --features kerberos".to_owned(),
             Some("") => {

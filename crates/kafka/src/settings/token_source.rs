@@ -11,6 +11,9 @@ use super::{SettingError, Settings};
 /// The mechanism name that AWS's Java library uses. On the wire it is OAUTHBEARER.
 pub(crate) const MSK_MECHANISM: &str = "AWS_MSK_IAM";
 
+/// The login of Google's managed Kafka, which has no name of its own in Java. On the wire it is OAUTHBEARER too.
+pub(crate) const GOOGLE_MECHANISM: &str = "GOOGLE_IAM";
+
 const METHOD: &str = "sasl.oauthbearer.method";
 pub(crate) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 pub(crate) const CLIENT_ID: &str = "sasl.oauthbearer.client.id";
@@ -43,6 +46,7 @@ pub(crate) enum Source {
     Oidc(Box<Endpoint>),
     File(String),
     Command(String),
+    Google,
     #[cfg(feature = "msk-iam")]
     Msk {
         region: String,
@@ -61,6 +65,7 @@ impl Source {
         let second = sources.next();
         match (settings.sasl_mechanism(), first, second) {
             (Some(MSK_MECHANISM), None, _) => msk(settings).map(Some),
+            (Some(GOOGLE_MECHANISM), None, _) => google(settings).map(Some),
             (Some("OAUTHBEARER"), Some(first), Some(second)) => {
                 Err(error(second, format!("{first} is also set; keep only one source of tokens")))
             }
@@ -145,6 +150,16 @@ pub(crate) fn extensions(settings: &Settings) -> Result<Vec<(String, String)>, S
             "the value is invalid; write KEY=VALUE pairs separated by commas, and use only a-z and A-Z in a key",
         )
     })
+}
+
+fn google(settings: &Settings) -> Result<Source, SettingError> {
+    if !walpost_google::IS_BUILT_IN {
+        return Err(error("sasl.mechanism", walpost_google::NOT_BUILT_IN));
+    }
+    if !settings.get("security.protocol").eq_ignore_ascii_case("sasl_ssl") {
+        return Err(error("security.protocol", format!("{GOOGLE_MECHANISM} needs TLS; set it to sasl_ssl")));
+    }
+    Ok(Source::Google)
 }
 
 #[cfg(feature = "msk-iam")]

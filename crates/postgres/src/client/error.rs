@@ -14,6 +14,8 @@ use std::time::Duration;
 use walpost_core::problem::text::without_separators;
 
 pub use class::Class;
+#[doc(hidden)]
+pub use class::Cloud;
 pub(crate) use class::needs_operator;
 
 /// The operation during which an error occurred.
@@ -139,7 +141,7 @@ pub enum Error {
         /// The value.
         value: String,
     },
-    /// Unstable. `source.aws_iam` did not produce a token.
+    /// Unstable. `source.aws_iam` or `source.google_iam` did not produce a token.
     #[doc(hidden)]
     #[error("[iam_token_failed] cannot get a token for the IAM login: {reason}")]
     LoginToken {

@@ -11,6 +11,9 @@ use crate::message::tests::record;
 const TICK: Duration = Duration::from_millis(10);
 const TIMEOUT: Duration = Duration::from_secs(3);
 
+/// In place of a key, this stands for a record without one.
+const NO_KEY: u64 = u64::MAX;
+
 struct World {
     queues: Queues,
     now: Moment,
@@ -75,7 +78,8 @@ impl World {
             let class = outcome.err().map(|failure| failure.class);
             assert_eq!(class.is_none(), self.stored.contains(&number), "{number} has the wrong outcome");
             let has_successor = self.unreported.range(number..).any(|later| self.key(*later) == self.key(number));
-            assert!(!has_successor || matches!(class, None | Some(Class::Withdrawn)), "{number} left a successor");
+            let may_leave_one = self.key(number) == NO_KEY || matches!(class, None | Some(Class::Withdrawn));
+            assert!(!has_successor || may_leave_one, "{number} left a successor");
             self.rejected.extend((class == Some(Class::Row)).then_some(number));
             if matches!(class, None | Some(Class::Row)) {
                 self.unsettled.remove(&number);
@@ -86,13 +90,18 @@ impl World {
             if self.queues.orders_across_topics && number % 3 == 0 {
                 record.topic = "other".into();
             }
+            if self.key(number) == NO_KEY {
+                record.key = None;
+            }
             self.queues.push(Ticket(number), record.into());
             self.unreported.insert(number);
         }
         while let Some(Run { ticket: Ticket(number), first, later }) = self.queues.start(self.now, |_| self.max_run) {
+            assert!(later.iter().all(|record| record.key == first.key && record.topic == first.topic));
             let run: Vec<u64> = [first].iter().chain(&later).map(|record| record.identity.ordinal).collect();
             let of_key = self.unsettled.iter().filter(|other| self.key(**other) == self.key(number));
-            assert!(of_key.take(run.len().min(self.max_run)).eq(&run), "a record overtook an earlier one of its key");
+            let is_in_order = self.key(number) == NO_KEY || of_key.take(run.len()).eq(&run);
+            assert!(is_in_order && run.len() <= self.max_run, "a record overtook an earlier one of its key");
             self.runs.insert(number, run);
             assert!(!self.open.contains(&number) && self.open.len() < self.queues.concurrency);
             self.open.push(number);
@@ -149,12 +158,15 @@ fn every_record_is_reported_once_and_in_the_order_of_its_key() {
     let outcome = runner.run(&(1..9_usize, 1..5_usize, 1..60_u8, steps), |(concurrency, max_run, keys, steps)| {
         let mut world = World { max_run, ..World::adaptive(concurrency) };
         world.queues.orders_across_topics = keys % 2 == 0;
+        world.queues.batches_keyless_records = keys % 3 != 0;
         for (action, choice, error) in steps {
             let is_reset = action == 0;
             if is_reset {
                 world.queues.withdraw_waiting();
             }
-            if action > 14 {
+            if action > 14 && choice > 45 {
+                world.write([NO_KEY; 3]);
+            } else if action > 14 {
                 world.write([u64::from(choice % keys)]);
             } else if !world.open.is_empty() {
                 let number = world.open.swap_remove(usize::from(choice) % world.open.len());
@@ -163,6 +175,7 @@ fn every_record_is_reported_once_and_in_the_order_of_its_key() {
             if is_reset {
                 world.queues.withdraw_open();
                 world.open.clear();
+                assert_eq!(world.queues.reports.len(), world.unreported.len(), "the reset left a record behind");
             }
             world.turn();
         }
@@ -183,6 +196,18 @@ fn outage_rejects_nothing_and_gets_four_retries_a_second() {
         world.run(300, |_| None);
         assert!(world.unsettled.is_empty() && world.rejected.is_empty());
     }
+}
+
+#[test]
+fn records_without_a_key_share_requests_also_during_an_outage() {
+    let mut world = World { max_run: 100, ..World::new(8) };
+    world.queues.batches_keyless_records = true;
+    world.write([NO_KEY; 500]);
+    world.run(1000, |_| Some(ErrorKind::Temporary));
+    assert!(world.attempts <= 5 + 4 * 10, "{}", world.attempts);
+    world.run(300, |_| None);
+    assert!(world.unsettled.is_empty() && world.rejected.is_empty());
+    assert!(world.attempts < 250, "{}", world.attempts);
 }
 
 #[test]

@@ -5,7 +5,8 @@
 //! the fault was meant to cause it, so any other one fails the run.
 //!
 //! RabbitMQ and NATS run with three nodes, and the leader of a queue or stream is killed. Redis has a replica, which is
-//! promoted. The stand-ins for SQS and SNS keep no data on disk, so only a gateway in front of them is killed.
+//! promoted. The stand-ins for SQS and SNS keep no data on disk, so only a gateway in front of them is killed. The
+//! stand-in for Pub/Sub keeps its messages while it is down.
 
 mod shop;
 

@@ -1,6 +1,6 @@
 //! What the clients of the test servers share.
 
-use std::io::{self, Write as _};
+use std::io::{self, BufRead, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
@@ -66,11 +66,23 @@ pub(super) fn http(port: u16, method_and_path: &str, headers: &str, body: &str) 
         stream.set_read_timeout(Some(LIMIT))?;
         let head = format!("{method_and_path} HTTP/1.0\r\nhost: 127.0.0.1:{port}\r\ncontent-length: {}", body.len());
         stream.write_all(format!("{head}\r\n{headers}\r\n{body}").as_bytes())?;
-        let response = io::read_to_string(stream)?;
-        let (head, body) = response.split_once("\r\n\r\n").ok_or("the response is incomplete")?;
-        Ok((head.split(' ').nth(1).unwrap_or_default().parse()?, body.to_owned()))
+        read_response(BufReader::new(stream))
     };
     exchange().map_err(failed)
+}
+
+/// The emulator of Pub/Sub keeps even a connection of HTTP/1.0 open, so the body ends at its stated length.
+fn read_response(mut stream: impl BufRead) -> Outcome<(u16, String)> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        if stream.read_line(&mut head)? == 0 {
+            return Err("the response is incomplete".into());
+        }
+    }
+    let head = head.to_ascii_lowercase();
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
+    let body = io::read_to_string(stream.take(length.unwrap_or(u64::MAX)))?;
+    Ok((head.split(' ').nth(1).unwrap_or_default().parse()?, body))
 }
 
 /// Returns a TOML list with the URL of each port.

@@ -14,11 +14,15 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use tokio::net::{TcpListener, TcpSocket};
+use openssl::ssl::{Ssl, SslAcceptor, SslFiletype, SslMethod};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::oneshot;
+use tokio_openssl::SslStream;
 
+use super::client::{Outcome, failed};
 use crate::failure::Error;
-use crate::servers::ports;
+use crate::servers::{Certificates, ports};
 
 /// A request with its whole body.
 pub type Request = hyper::Request<Bytes>;
@@ -42,6 +46,7 @@ pub enum Reply {
 pub struct HttpServer {
     port: u16,
     handler: Handler,
+    tls: Option<SslAcceptor>,
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
@@ -74,7 +79,15 @@ impl HttpServer {
     }
 
     pub(super) fn serve(handler: Handler) -> Result<Self, Error> {
-        let mut server = Self { port: ports::free()?, handler, running: None };
+        Self::serve_with(handler, None)
+    }
+
+    pub(super) fn serve_with_tls(handler: Handler, certificates: &Certificates) -> Result<Self, Error> {
+        Self::serve_with(handler, Some(acceptor(certificates).map_err(failed)?))
+    }
+
+    fn serve_with(handler: Handler, tls: Option<SslAcceptor>) -> Result<Self, Error> {
+        let mut server = Self { port: ports::free()?, handler, tls, running: None };
         server.start_again()?;
         Ok(server)
     }
@@ -92,7 +105,7 @@ impl HttpServer {
         let failed = |source| Error::Io { doing: "start an HTTP server".to_owned(), source };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
         let listener = runtime.block_on(listen_when_free(self.port)).map_err(failed)?;
-        runtime.spawn(accept(listener, Arc::clone(&self.handler)));
+        runtime.spawn(accept(listener, Arc::clone(&self.handler), self.tls.clone()));
         let (stop, stopped) = oneshot::channel();
         self.running = Some((stop, thread::spawn(move || runtime.block_on(stopped).unwrap_or_default())));
         Ok(())
@@ -140,12 +153,32 @@ fn listen(port: u16) -> io::Result<TcpListener> {
     socket.listen(1024)
 }
 
-async fn accept(listener: TcpListener, handler: Handler) {
+fn acceptor(certificates: &Certificates) -> Outcome<SslAcceptor> {
+    let mut tls = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server())?;
+    tls.set_certificate_chain_file(&certificates.certificate)?;
+    tls.set_private_key_file(&certificates.key, SslFiletype::PEM)?;
+    Ok(tls.build())
+}
+
+async fn accept(listener: TcpListener, handler: Handler, tls: Option<SslAcceptor>) {
     while let Ok((stream, _)) = listener.accept().await {
         let handler = Arc::clone(&handler);
-        let service = service_fn(move |request| answer(request, Arc::clone(&handler)));
-        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+        match tls.clone() {
+            Some(tls) => tokio::spawn(serve_encrypted(stream, handler, tls)),
+            None => tokio::spawn(serve_connection(stream, handler)),
+        };
     }
+}
+
+async fn serve_encrypted(stream: TcpStream, handler: Handler, tls: SslAcceptor) -> Outcome<()> {
+    let mut stream = SslStream::new(Ssl::new(tls.context())?, stream)?;
+    Pin::new(&mut stream).accept().await?;
+    serve_connection(stream, handler).await
+}
+
+async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, handler: Handler) -> Outcome<()> {
+    let service = service_fn(move |request| answer(request, Arc::clone(&handler)));
+    Ok(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await?)
 }
 
 async fn answer(request: hyper::Request<Incoming>, handler: Handler) -> hyper::Result<Response<String>> {

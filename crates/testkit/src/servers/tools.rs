@@ -106,6 +106,9 @@ impl Tool {
     /// A stand-in for SNS. Its extra `server` would also install what all other services of AWS need.
     pub const MOTO: Self =
         Self { program: "moto_server", also: &["flask", "flask-cors"], ..Self::new(Source::PyPi("5.2.7"), "moto") };
+    /// Python with Google's own publisher and subscriber for Pub/Sub.
+    pub const PUBSUB_PYTHON: Self =
+        Self { program: "python", ..Self::new(Source::PyPi("2.44.1"), "google-cloud-pubsub") };
     pub(super) const GO: Self = Self { program: "go", ..Self::new(Source::Conda("1.26.3"), "go-nocgo") };
     pub(super) const JAVA_21: Self = Self { program: "java", ..Self::new(Source::Conda("21.0.10"), "openjdk") };
     pub(super) const NODE: Self = Self { program: "node", ..Self::new(Source::Conda("26.10.0"), "nodejs") };

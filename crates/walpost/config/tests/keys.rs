@@ -22,6 +22,7 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
         ("[source]", "sslcert") => &[("[source]", "sslkey = \"/k\"")],
         ("[source]", "sslkey") => &[("[source]", "sslcert = \"/c\"")],
         ("[source]", "aws_iam") => &[TLS, ("[source]", "aws_region = 'eu-west-1'")],
+        ("[source]", "google_iam") => &[TLS],
         ("[source]", "aws_region") => &[TLS, ("[source]", "aws_iam = true")],
         ("[checkpoint]", "path") => &[("[checkpoint]", "store = \"file\"")],
         ("[dead_letter]", "store") => {
@@ -113,6 +114,7 @@ fn every_key_changes_the_settings() {
     let env = env.with_file("/run/secrets/keys/2027-01.key", &"02".repeat(32));
     let env = env.with_file("/run/secrets/webhook", &"A".repeat(32)).with_file("/run/secrets/sink", "secret");
     let env = env.with_file("/k", "PEM").with_file("/c", "PEM").with_file("/run/secrets/session-token", "token");
+    let env = env.with_file("/run/secrets/google.json", "{}");
     for section in raw::manual() {
         for key in &section.keys {
             if key.name.starts_with("aws_") && walpost_aws::rds::signer().is_none() {
@@ -179,7 +181,7 @@ fn documented_defaults_match_omitted_keys() {
         for key in section.keys.iter().filter(|key| key.default != "none") {
             let text = sample(&section, key, &key.default).replace("postgres://u@h/d", "postgres://walpost@db/app");
             let omitted = text.replace(&format!("{} = {}\n", key.name, key.default), "");
-            let has_context = ["drop_slot", "id_is_unique", "aws_iam", "merge_payload", "time_format"]
+            let has_context = ["drop_slot", "id_is_unique", "aws_iam", "google_iam", "merge_payload", "time_format"]
                 .contains(&key.name)
                 || section.header.contains('.');
             let expected = if has_context { parse_fake(&omitted).unwrap().settings } else { minimal.clone() };

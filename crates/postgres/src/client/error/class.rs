@@ -2,7 +2,7 @@
 //!
 //! An unknown SQLSTATE is classified as [`Class::Unforeseen`], which is retried and reported.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::OnceLock;
 
 use walpost_core::problem::hint::command;
 
@@ -37,13 +37,18 @@ const CHECK_PASSWORD: &str = "check the user in source.url and its password; sou
 const CHECK_IAM: &str =
     "check the user in source.url and its membership in rds_iam, the region, and the policy's rds-db:connect";
 const GIVE_CREDENTIALS: &str = "give walpost an IAM role, or set AWS_PROFILE or an access key";
+const CHECK_GOOGLE_IAM: &str = "check that the user in source.url is the account's email address without \
+     .gserviceaccount.com, that it has roles/cloudsql.instanceUser, and that cloudsql.iam_authentication is on";
+const GIVE_GOOGLE_CREDENTIALS: &str = "see `walpost man --read google` for the credentials that Cloud SQL accepts";
 const CHECK_COMMAND: &str = "run source.password_command by hand as walpost's user; it must print only the password";
 const CHECK_METHOD: &str = "change the method in pg_hba.conf, or allow it in require_auth or PGREQUIREAUTH";
 /// The remedies of all errors that prevent a login.
-const LOGIN_REMEDIES: [&str; 10] = [
+const LOGIN_REMEDIES: [&str; 12] = [
     CHECK_PASSWORD,
     CHECK_IAM,
     GIVE_CREDENTIALS,
+    CHECK_GOOGLE_IAM,
+    GIVE_GOOGLE_CREDENTIALS,
     CHECK_TLS,
     USE_SCRAM,
     ENABLE_BINDING,
@@ -98,7 +103,10 @@ impl Error {
             Self::Authentication { .. } => Class::NeedsOperator(USE_SCRAM),
             Self::NoChannelBinding => Class::NeedsOperator(ENABLE_BINDING),
             Self::NoPassword => Class::NeedsOperator(SET_PASSWORD),
-            Self::LoginToken { .. } => Class::NeedsOperator(GIVE_CREDENTIALS),
+            Self::LoginToken { .. } => match TOKEN_CLOUD.get() {
+                Some(Cloud::Google) => Class::NeedsOperator(GIVE_GOOGLE_CREDENTIALS),
+                Some(Cloud::Aws) | None => Class::NeedsOperator(GIVE_CREDENTIALS),
+            },
             Self::PasswordCommand { .. } => Class::NeedsOperator(CHECK_COMMAND),
             Self::MethodNotAllowed { .. } => Class::NeedsOperator(CHECK_METHOD),
             Self::SharedBackend { .. } => Class::NeedsOperator(CONNECT_DIRECTLY),
@@ -107,15 +115,29 @@ impl Error {
     }
 }
 
-/// Whether this process logs in with IAM tokens. A server's refusal does not say what kind of password it has refused.
-static USES_TOKENS: AtomicBool = AtomicBool::new(false);
-
-pub(crate) fn note_token_login() {
-    USES_TOKENS.store(true, Ordering::Relaxed);
+/// Unstable. Whose IAM tokens a login uses.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cloud {
+    /// RDS and Aurora.
+    Aws,
+    /// Cloud SQL.
+    Google,
 }
 
-fn uses_tokens() -> bool {
-    USES_TOKENS.load(Ordering::Relaxed)
+/// Set if this process logs in with IAM tokens. A server's refusal does not say what kind of password it has refused.
+static TOKEN_CLOUD: OnceLock<Cloud> = OnceLock::new();
+
+pub(crate) fn note_token_login(cloud: Cloud) {
+    TOKEN_CLOUD.get_or_init(|| cloud);
+}
+
+/// Returns the remedy for a refused token, if this process logs in with tokens.
+fn token_remedy() -> Option<&'static str> {
+    match TOKEN_CLOUD.get()? {
+        Cloud::Aws => Some(CHECK_IAM),
+        Cloud::Google => Some(CHECK_GOOGLE_IAM),
+    }
 }
 
 /// Classifies an SQLSTATE (Appendix A of PostgreSQL's manual) by its full code, or else by its two-character class.
@@ -127,7 +149,12 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
     match sqlstate {
         // admin_shutdown, crash_shutdown, cannot_connect_now
         "57P01" | "57P02" | "57P03" => Class::ShuttingDown,
-        "28P01" | "28000" if uses_tokens() && !error.message.contains("pg_hba.conf") => Class::NeedsOperator(CHECK_IAM),
+        "28P01" | "28000"
+            if let Some(remedy) = token_remedy()
+                && !error.message.contains("pg_hba.conf") =>
+        {
+            Class::NeedsOperator(remedy)
+        }
         "28P01" => Class::NeedsOperator(CHECK_PASSWORD),
         "55006" if phase == Phase::Query => Class::Transient,
         "55006" => Class::SlotBusy,

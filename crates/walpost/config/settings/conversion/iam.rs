@@ -1,8 +1,11 @@
-//! Validates `source.aws_iam`, and makes each connection log in with a new token.
+//! Validates `source.aws_iam` and `source.google_iam`, and makes each connection log in with a valid token.
+
+use std::sync::Arc;
 
 use walpost_aws::rds::{self, Login};
+use walpost_google::Service;
 use walpost_postgres::ConnectionSettings;
-use walpost_postgres::client::connection::password::token::{TokenRequest, with_tokens};
+use walpost_postgres::client::connection::password::token::{Cloud, TokenRequest, with_tokens};
 use walpost_postgres::client::connection::{Host, TlsMode};
 
 use super::Conversion;
@@ -14,14 +17,23 @@ impl Conversion<'_> {
         source: &raw::Source,
         connection: ConnectionSettings,
     ) -> Option<ConnectionSettings> {
-        if !source.aws_iam.value {
-            return Some(connection);
+        match (source.aws_iam.value, source.google_iam.value) {
+            (false, false) => Some(connection),
+            (true, false) => self.aws_login(source, connection),
+            (false, true) => self.google_login(source, connection),
+            (true, true) => {
+                self.error(&source.google_iam, "[config_conflict] source.aws_iam is also set; keep only one of them");
+                None
+            }
         }
+    }
+
+    fn aws_login(&mut self, source: &raw::Source, connection: ConnectionSettings) -> Option<ConnectionSettings> {
         let configured = source.aws_region.value.as_ref().map(|region| region.value.clone());
         let variables = ["AWS_REGION", "AWS_DEFAULT_REGION"].map(|name| self.env.variable(name));
         let fallback = variables.into_iter().flatten().find(|region| !region.is_empty());
         let regions = Regions { configured, fallback };
-        if let Some(reason) = obstacle(source, &connection, &regions) {
+        if let Some(reason) = obstacle(source, &connection).or_else(|| missing_region(&connection, &regions)) {
             self.error(&source.aws_iam, reason);
             return None;
         }
@@ -33,12 +45,35 @@ impl Conversion<'_> {
         };
         Some(with_tokens(
             connection,
+            Cloud::Aws,
             format!("IAM in {regions:?}"),
             move |TokenRequest { host, port, user, timeout }| {
                 let region = regions.of(&host).unwrap_or_default().to_owned();
                 signer(Login { host, port, user, region, timeout })
             },
         ))
+    }
+
+    fn google_login(&mut self, source: &raw::Source, connection: ConnectionSettings) -> Option<ConnectionSettings> {
+        if let Some(reason) = obstacle(source, &connection) {
+            self.error(&source.google_iam, reason);
+            return None;
+        }
+        if !walpost_google::IS_BUILT_IN {
+            self.error(&source.google_iam, walpost_google::NOT_BUILT_IN);
+            return None;
+        }
+        let login = Arc::new(walpost_google::Login::new(Service::CloudSql, None));
+        Some(with_tokens(connection, Cloud::Google, "Google's IAM".to_owned(), move |request| {
+            let login = Arc::clone(&login);
+            Box::pin(async move {
+                // The login's limit must end before the connection's, because it then replaces a session that hangs.
+                match login.access(request.timeout * 3 / 4).await {
+                    Ok(access) => Ok(access.token().to_owned()),
+                    Err(error) => Err(error.to_string()),
+                }
+            })
+        }))
     }
 }
 
@@ -55,7 +90,7 @@ impl Regions {
     }
 }
 
-fn obstacle(source: &raw::Source, connection: &ConnectionSettings, regions: &Regions) -> Option<&'static str> {
+fn obstacle(source: &raw::Source, connection: &ConnectionSettings) -> Option<&'static str> {
     let url = source.url.value.as_ref().map_or("", |url| url.value.as_str());
     let has_password_in_url = ConnectionSettings::parameter_in(url, "password").is_some();
     if has_password_in_url || source.password_file.is_set() || source.password_command.is_set() {
@@ -66,13 +101,19 @@ fn obstacle(source: &raw::Source, connection: &ConnectionSettings, regions: &Reg
             "[config_conflict] a token must not travel without TLS; set sslmode to \"verify-full\", or at least \"require\"",
         );
     }
+    if connection.endpoints().iter().any(|endpoint| !matches!(endpoint.host, Host::Name(_))) {
+        return Some(
+            "[config_conflict] source.url names a Unix socket; use the endpoint of the instance or the cluster",
+        );
+    }
+    None
+}
+
+fn missing_region(connection: &ConnectionSettings, regions: &Regions) -> Option<&'static str> {
     for endpoint in connection.endpoints() {
-        let Host::Name(host) = &endpoint.host else {
-            return Some(
-                "[config_conflict] source.url names a Unix socket; use the endpoint of the instance or the cluster",
-            );
-        };
-        if regions.of(host).is_none() {
+        if let Host::Name(host) = &endpoint.host
+            && regions.of(host).is_none()
+        {
             return Some(
                 "[config_missing_key] no valid AWS region is known; set source.aws_region to one such as eu-west-1",
             );

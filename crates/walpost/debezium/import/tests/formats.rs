@@ -211,6 +211,13 @@ fn broker_sinks_keep_their_addresses_and_lose_their_secrets() {
             "sns arn:aws:sns:r:1:{topic}",
             "`walpost man --read aws`",
         ),
+        (
+            "pubsub",
+            "project.id=shop region=us-east1 ordering.enabled=true batch.delay.threshold.ms=5 retry.total.timeout.ms=9",
+            "pubsub https://us-east1-pubsub.googleapis.com/projects/shop",
+            r#"region = "us-east1""#,
+        ),
+        ("pubsub", "project.id=shop address=h:8085", "pubsub http://h:8085/projects/shop", "endpoint = "),
     ] {
         let options: String = options.split(' ').map(|option| format!("debezium.sink.{sink}.{option}\n")).collect();
         let imported = import(&format!("{}debezium.sink.type={sink}\n{options}", server()));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::connection::{ConnectionSettings, Endpoint, Host};
+pub use crate::client::error::Cloud;
 use crate::client::error::{Error, note_token_login};
 
 type PendingToken = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
@@ -26,6 +27,7 @@ pub struct TokenRequest {
 
 #[derive(Clone)]
 pub(in crate::client::connection) struct Tokens {
+    cloud: Cloud,
     source: String,
     get: Arc<dyn Fn(TokenRequest) -> PendingToken + Send + Sync + RefUnwindSafe>,
 }
@@ -34,10 +36,11 @@ pub(in crate::client::connection) struct Tokens {
 #[must_use]
 pub fn with_tokens(
     mut settings: ConnectionSettings,
+    cloud: Cloud,
     source: String,
     get: impl Fn(TokenRequest) -> PendingToken + Send + Sync + RefUnwindSafe + 'static,
 ) -> ConnectionSettings {
-    settings.passwords.tokens = Some(Tokens { source, get: Arc::new(get) });
+    settings.passwords.tokens = Some(Tokens { cloud, source, get: Arc::new(get) });
     settings
 }
 
@@ -46,7 +49,7 @@ impl Tokens {
         let Host::Name(host) = &endpoint.host else {
             return Err(Error::LoginToken { reason: "a Unix socket has no host name".to_owned() });
         };
-        note_token_login();
+        note_token_login(self.cloud);
         let request = TokenRequest { host: host.clone(), port: endpoint.port, user: user.to_owned(), timeout };
         (self.get)(request).await.map_err(|reason| Error::LoginToken { reason })
     }

@@ -1,0 +1,92 @@
+//! Describes the library's errors. Their own text is never quoted, because it can contain a server's whole answer, and
+//! that can repeat a token.
+
+use std::error::Error;
+use std::io;
+
+use super::Source;
+use crate::LoginError;
+use crate::credentials::USE_GOOGLES_FILE;
+
+const GIVE_CREDENTIALS: &str = "on Google Cloud, attach a service account to the VM or the workload. Elsewhere, set \
+                                GOOGLE_APPLICATION_CREDENTIALS to a file of credentials";
+const ALLOW_IMPERSONATION: &str = "grant the caller roles/iam.serviceAccountTokenCreator on the service account, or \
+                                   roles/iam.workloadIdentityUser for federation";
+const RENEW: &str = "check that the credentials have not expired or been revoked, and that the clock is right";
+const CHECK_NETWORK: &str = "check that the files and servers that the credentials name are reachable";
+const CHECK_FILE: &str = "check the key or the credential_source in that file";
+
+/// The error codes of OAuth (RFC 6749, section 5.2, and RFC 8693) and of Google's APIs that a message may name.
+const CODES: [&str; 12] = [
+    "invalid_rapt",
+    "invalid_grant",
+    "invalid_client",
+    "invalid_request",
+    "invalid_scope",
+    "invalid_target",
+    "unauthorized_client",
+    "SERVICE_DISABLED",
+    "PERMISSION_DENIED",
+    "UNAUTHENTICATED",
+    "INVALID_ARGUMENT",
+    "NOT_FOUND",
+];
+
+type Cause<'a> = &'a (dyn Error + 'static);
+
+/// Describes why the library does not accept a file.
+pub(super) fn of_building(source: &Source, error: Cause<'_>) -> LoginError {
+    let text = whole_text(error);
+    let field = text.split_once("missing field `").and_then(|(_, rest)| rest.split_once('`'));
+    let problem = match field {
+        Some((name, _)) if name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_') => {
+            format!("the field {name:?} is missing")
+        }
+        _ => "a field is missing or invalid".to_owned(),
+    };
+    LoginError::refused(format!("cannot use {}: {problem}", name(source)), USE_GOOGLES_FILE)
+}
+
+/// Describes why a request for a token has failed.
+pub(super) fn of_request(source: &Source, error: Cause<'_>, is_temporary: bool) -> LoginError {
+    let (cause, remedy) = if let Some(status) = causes(error).find_map(http_status) {
+        let text = whole_text(error);
+        let code = CODES.iter().find(|code| text.contains(**code)).map(|code| format!(" ({code})"));
+        let remedy = match status {
+            403 => ALLOW_IMPERSONATION,
+            400 | 401 => RENEW,
+            _ => CHECK_NETWORK,
+        };
+        (format!("the server answered {status}{}", code.unwrap_or_default()), remedy)
+    } else if let Some(system) = causes(error).find_map(|cause| cause.downcast_ref::<io::Error>()) {
+        (system.to_string(), CHECK_NETWORK)
+    } else if is_temporary {
+        ("the server did not answer".to_owned(), CHECK_NETWORK)
+    } else {
+        ("a key, a file or an answer is invalid".to_owned(), CHECK_FILE)
+    };
+    let remedy = if matches!(source, Source::MetadataServer) { GIVE_CREDENTIALS } else { remedy };
+    LoginError { is_temporary, what: format!("cannot get a token from {}: {cause}", name(source)), remedy }
+}
+
+fn name(source: &Source) -> &str {
+    match source {
+        Source::MetadataServer => "Google's metadata server",
+        Source::File(name) => name,
+    }
+}
+
+fn causes(error: Cause<'_>) -> impl Iterator<Item = Cause<'_>> {
+    std::iter::successors(Some(error), |&error| error.source())
+}
+
+fn whole_text(error: Cause<'_>) -> String {
+    causes(error).map(ToString::to_string).collect()
+}
+
+fn http_status(error: Cause<'_>) -> Option<u16> {
+    if let Some(error) = error.downcast_ref::<reqwest::Error>() {
+        return error.status().map(|status| status.as_u16());
+    }
+    error.downcast_ref::<google_cloud_gax::error::Error>()?.http_status_code()
+}

@@ -1,0 +1,301 @@
+//! Finds what would block, discard or reorder events. Pub/Sub acknowledges a message even if nothing will keep it.
+
+use futures_util::{StreamExt as _, stream};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use walpost_core::codes;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_sink::{
+    ErrorKind, SHORT_RETENTION_SECONDS, SendError, closed_route, discarding, is_loopback, unsafe_setting, untested,
+};
+
+use super::api::Api;
+use super::classify::{Refusal, allow_publishing, subscribe_command};
+use super::encoding::{TOPIC_RULE, is_topic};
+use super::options::{Options, is_region};
+
+const SUBJECT: &str = "sink.pubsub";
+
+/// How many topics are checked at one time.
+const OPEN_CHECKS: usize = 8;
+
+/// The most subscriptions of a topic that are read. A project may make only 6,000 such calls a minute.
+const MAX_SUBSCRIPTIONS: usize = 20;
+
+const ALLOW_READING: &str = "grant walpost's account roles/pubsub.viewer on the topic and its subscriptions";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Topic {
+    message_retention_duration: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SubscriptionNames {
+    #[serde(default)]
+    subscriptions: Vec<String>,
+    #[serde(default)]
+    next_page_token: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Subscription {
+    enable_message_ordering: bool,
+    /// A detached subscription receives nothing.
+    detached: bool,
+    filter: String,
+    message_retention_duration: Option<String>,
+    expiration_policy: Option<ExpirationPolicy>,
+    bigquery_config: Option<Export>,
+    cloud_storage_config: Option<Export>,
+}
+
+#[derive(Deserialize)]
+struct ExpirationPolicy {
+    /// Absent if the subscription never expires.
+    ttl: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct Export {
+    #[serde(alias = "bucket")]
+    table: Option<IgnoredAny>,
+}
+
+pub(super) async fn findings(api: &Api, topics: &[String]) -> Result<Vec<Finding>, SendError> {
+    let mut findings = Vec::from_iter(of_endpoint(&api.options));
+    let checks: Vec<_> = topics.iter().map(|topic| of_topic(api, topic)).collect();
+    let mut checks = stream::iter(checks).buffered(OPEN_CHECKS);
+    while let Some(found) = checks.next().await {
+        findings.extend(found?);
+    }
+    Ok(findings)
+}
+
+fn of_endpoint(options: &Options) -> Option<Finding> {
+    let origin = options.origin();
+    let host = options.endpoint.host().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+    if options.is_emulator() {
+        if is_loopback(&host) {
+            return None;
+        }
+        let warning = format!("{origin} is taken for an emulator, so events travel without TLS or a login");
+        return Some(unsafe_setting(
+            SUBJECT,
+            &warning,
+            "for Google's service, use https, and unset PUBSUB_EMULATOR_HOST",
+        ));
+    }
+    let Some(name) = host.strip_suffix(".googleapis.com") else {
+        let note = format!("walpost cannot see whether {origin} leads to one region, which the order of a key needs");
+        return Some(untested(SUBJECT, &note, "make it forward to REGION-pubsub.googleapis.com"));
+    };
+    if has_region(name) {
+        return None;
+    }
+    let warning =
+        format!("{origin} has no region, so the events of a key can reach different regions and lose their order");
+    Some(unsafe_setting(SUBJECT, &warning, "set sink.pubsub.region, and remove any sink.pubsub.endpoint"))
+}
+
+/// Recognizes `REGION-pubsub` and `pubsub.REGION.rep`.
+fn has_region(name: &str) -> bool {
+    let locational = name.strip_suffix("-pubsub");
+    let regional = name.strip_prefix("pubsub.").and_then(|rest| rest.strip_suffix(".rep"));
+    locational.or(regional).is_some_and(is_region)
+}
+
+async fn of_topic(api: &Api, name: &str) -> Result<Vec<Finding>, SendError> {
+    let options = &*api.options;
+    if !is_topic(name) {
+        let error = format!("the topic {name:?} cannot exist, because {TOPIC_RULE}");
+        return Ok(vec![closed_route(SUBJECT, &error, "give the outbox another topic")]);
+    }
+    let resource = options.resource(name);
+    let topic = api.get::<Topic>(&resource).await?;
+    if let Err(refusal) = &topic
+        && let Some(error) = closure(options, name, refusal)
+    {
+        return Ok(vec![error]);
+    }
+    let mut findings = Vec::new();
+    match api.may_publish(name).await? {
+        Ok(true) => {}
+        Ok(false) => {
+            let error = format!("walpost may not publish to the topic {name}, or it does not exist");
+            return Ok(vec![closed_route(SUBJECT, &error, allow_publishing(options, name))]);
+        }
+        // An emulator has no permissions.
+        Err(_) if options.is_emulator() => {}
+        Err(refusal) => match closure(options, name, &refusal) {
+            Some(error) => return Ok(vec![error]),
+            None => findings.push(unread(&resource, "whether it may publish", &refusal)),
+        },
+    }
+    match topic {
+        Ok(topic) => findings.extend(of_subscriptions(api, name, &topic).await?),
+        Err(refusal) => findings.push(unread(&resource, WHETHER_KEPT, &refusal)),
+    }
+    Ok(findings)
+}
+
+const WHETHER_KEPT: &str = "whether a subscription keeps its events, which Pub/Sub otherwise discards";
+
+/// Returns the error if the refusal of a read means that publishing would fail too.
+fn closure(options: &Options, topic: &str, refusal: &Refusal) -> Option<Finding> {
+    let SendError { kind, message } = refusal.to_error(options, topic);
+    if kind != ErrorKind::RouteClosed || refusal.is_missing_permission() {
+        return None;
+    }
+    Some(Finding::of(Severity::Error, SUBJECT, message))
+}
+
+/// Returns the note about a read that Pub/Sub has refused.
+fn unread(resource: &str, question: &str, refusal: &Refusal) -> Finding {
+    if refusal.is_missing_permission() {
+        return untested(resource, &format!("walpost may not read it, and cannot see {question}"), ALLOW_READING);
+    }
+    let note = format!("Pub/Sub answered {}, so walpost cannot see {question}", refusal.describe());
+    untested(resource, &note, Hint::new("run this again: ").walpost("check"))
+}
+
+async fn of_subscriptions(api: &Api, name: &str, topic: &Topic) -> Result<Vec<Finding>, SendError> {
+    let resource = api.options.resource(name);
+    let path = format!("{resource}/subscriptions?pageSize={MAX_SUBSCRIPTIONS}");
+    let names = match api.get::<SubscriptionNames>(&path).await? {
+        Ok(names) => names,
+        Err(refusal) => return Ok(vec![unread(&resource, WHETHER_KEPT, &refusal)]),
+    };
+    let topic_retention = seconds(topic.message_retention_duration.as_deref()).unwrap_or_default();
+    let mut findings = Vec::new();
+    let mut readers = Readers::default();
+    if !names.next_page_token.is_empty() || names.subscriptions.len() > MAX_SUBSCRIPTIONS {
+        readers.may_take_all += 1;
+        let note = format!("walpost has read only {MAX_SUBSCRIPTIONS} of its subscriptions");
+        findings.push(untested(&resource, &note, "check that the others have message ordering"));
+    }
+    for name in names.subscriptions.iter().take(MAX_SUBSCRIPTIONS) {
+        let Some(path) = subscription_path(name) else {
+            readers.may_take_all += 1;
+            continue;
+        };
+        match api.get::<Subscription>(&path).await? {
+            Ok(subscription) if subscription.detached => {}
+            Ok(subscription) => {
+                readers.add(&subscription);
+                findings.extend(of_subscription(name, &subscription, topic_retention));
+            }
+            // It was deleted after it was listed.
+            Err(refusal) if refusal.status == "NOT_FOUND" => {}
+            Err(refusal) => {
+                readers.may_take_all += 1;
+                findings.push(unread(name, "whether it keeps the order of a key", &refusal));
+            }
+        }
+    }
+    if topic_retention < SHORT_RETENTION_SECONDS {
+        findings.extend(readers.finding(&api.options, name, topic_retention));
+    }
+    Ok(findings)
+}
+
+/// The subscriptions that receive a topic's events.
+#[derive(Default)]
+struct Readers {
+    /// Those without a filter, and those that walpost has not read.
+    may_take_all: usize,
+    filtered: usize,
+}
+
+impl Readers {
+    fn add(&mut self, subscription: &Subscription) {
+        if subscription.filter.is_empty() {
+            self.may_take_all += 1;
+        } else {
+            self.filtered += 1;
+        }
+    }
+
+    fn finding(&self, options: &Options, topic: &str, retention: u64) -> Option<Finding> {
+        let resource = options.resource(topic);
+        if self.may_take_all > 0 {
+            return None;
+        }
+        if self.filtered > 0 {
+            let note = "each of its subscriptions has a filter, so Pub/Sub discards the events that match none";
+            let remedy = "if that is not intended, add a subscription without a filter";
+            return Some(Finding::note(codes::DESTINATION_UNSAFE, resource, note, remedy));
+        }
+        let warning = match retention {
+            0 => "it has no subscription and no retention, so Pub/Sub accepts its events and discards them".to_owned(),
+            _ => format!("it has no subscription, so Pub/Sub discards its events after {retention} seconds"),
+        };
+        let remedy = Hint::new("create a subscription, and replay any events that were discarded: ");
+        Some(discarding(&resource, &warning, remedy.shell(subscribe_command(options, topic))))
+    }
+}
+
+fn of_subscription(name: &str, subscription: &Subscription, topic_retention: u64) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let exports = [&subscription.bigquery_config, &subscription.cloud_storage_config];
+    let is_export = exports.into_iter().flatten().any(|export| export.table.is_some());
+    // An export has no subscriber that could act on events in the wrong order.
+    if !subscription.enable_message_ordering && !is_export {
+        let warning = "it has no message ordering, so its subscribers can receive a key's events out of order";
+        let remedy = "replace it with a subscription that has --enable-message-ordering, which cannot be added later";
+        findings.push(unsafe_setting(name, warning, remedy));
+    }
+    if let Some(retention) = seconds(subscription.message_retention_duration.as_deref())
+        && retention.max(topic_retention) < SHORT_RETENTION_SECONDS
+    {
+        let warning = format!("it discards events that are not acknowledged within {retention} seconds");
+        findings.push(unsafe_setting(name, &warning, "raise its --message-retention-duration to 7d"));
+    }
+    if subscription.expiration_policy.as_ref().is_some_and(|policy| policy.ttl.is_some()) {
+        let note = "Pub/Sub deletes it, with its events, when no subscriber has used it for its expiration period";
+        findings.push(Finding::note(codes::DESTINATION_UNSAFE, name, note, "update it with --expiration-period never"));
+    }
+    findings
+}
+
+/// Returns a subscription's name as a path, unless it has characters that Pub/Sub does not allow.
+fn subscription_path(name: &str) -> Option<String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~+%:/".contains(&byte);
+    if !name.starts_with("projects/") || name.len() > 600 || !name.bytes().all(is_allowed) {
+        return None;
+    }
+    Some(name.replace('%', "%25").replace('+', "%2B"))
+}
+
+/// Reads a duration such as `600s` or `600.5s`.
+fn seconds(duration: Option<&str>) -> Option<u64> {
+    duration?.strip_suffix('s')?.split('.').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use walpost_sink::Values;
+
+    use super::*;
+
+    #[test]
+    fn endpoint_without_a_region_gets_a_warning() {
+        for (key, value, is_unsafe) in [
+            ("timeout_ms", "1", true),
+            ("endpoint", "https://PubSub.googleapis.com:443", true),
+            ("endpoint", "https://pubsub-private.p.googleapis.com", true),
+            ("endpoint", "http://emulator:8085", true),
+            ("region", "europe-west1", false),
+            ("endpoint", "https://pubsub.us-east1.rep.googleapis.com", false),
+            ("endpoint", "http://127.0.0.1:8085", false),
+        ] {
+            let values = Values::from([("project", "shop"), ("concurrency", "1"), (key, value)]);
+            let code = of_endpoint(&Options::new(&values, None).unwrap()).map(|finding| finding.code);
+            assert_eq!(code, is_unsafe.then_some(codes::DESTINATION_UNSAFE), "{value}");
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! What is particular to Pub/Sub, against the strict stand-in.
+
+mod emulator;
+mod login;
+
+use serde_json::json;
+use walpost_testkit::destinations::{PubSub, Reply, Role, Server as _};
+use walpost_testkit::relay::Says as _;
+
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shop::{MODES, Shop, TOPIC};
+
+/// Writes events without a key, whose payload is this SQL expression of `n`.
+fn write_keyless(shop: &Shop, count: u32, payload: &str) {
+    shop.rig.sql("ALTER TABLE outbox ALTER aggregate_id DROP NOT NULL");
+    shop.rig.sql(&format!(
+        "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
+         SELECT 'order', NULL, 'E', {payload} FROM generate_series(1, {count}) AS n"
+    ));
+}
+
+/// Waits until this many distinct events have arrived, and returns the number of duplicates.
+#[track_caller]
+fn expect_ids(server: &PubSub, count: usize) -> usize {
+    let mut ids = std::collections::BTreeSet::new();
+    let mut total = 0;
+    eventually(&format!("{count} events"), || {
+        for record in server.take(TOPIC).unwrap() {
+            ids.insert(record.id().unwrap().to_owned());
+            total += 1;
+        }
+        ids.len() >= count
+    });
+    assert_eq!(ids.len(), count);
+    total - count
+}
+
+#[track_caller]
+fn assert_is_safe(shop: &Shop) {
+    let output = shop.call("check").output;
+    assert!(!output.contains("destination_unsafe") && !output.contains("destination_discards"), "{output}");
+}
+
+#[test]
+fn events_of_one_key_or_of_none_share_requests() {
+    for mode in MODES {
+        let server = PubSub::start().unwrap();
+        let mut shop = Shop::open(mode, &server, server.port());
+        shop.write(1500, "1");
+        shop.call("run --drain").assert_success();
+        shop.expect(&server, 1500);
+        write_keyless(&shop, 2500, "to_jsonb(n)");
+        shop.write(30, "n");
+        shop.call("run --drain").assert_success();
+        assert_eq!(expect_ids(&server, 2530), 0);
+        let requests = server.state().request_sizes.len();
+        assert!(requests < 1000, "{requests} requests in {mode} mode");
+    }
+}
+
+#[test]
+fn bad_event_without_a_key_fails_alone_and_an_outage_fails_none() {
+    for mode in MODES {
+        let mut server = PubSub::start().unwrap();
+        let shop = Shop::open(mode, &server, server.port());
+        server.limit_size(true).unwrap();
+        write_keyless(
+            &shop,
+            300,
+            &format!("to_jsonb(repeat('x', CASE n WHEN 150 THEN {} ELSE 1 END))", server.oversized()),
+        );
+        let relay = shop.rig.start();
+        assert_eq!(expect_ids(&server, 299), 0);
+        eventually("the dead letter", || shop.has_dead_letter("[destination_rejected]"));
+
+        server.fail_keys(&[("", Reply::Status(503))]);
+        write_keyless(&shop, 300, "to_jsonb(n)");
+        relay.wait_for_log("503 UNAVAILABLE", LIMIT).unwrap();
+        server.kill().unwrap();
+        relay.kill9().unwrap();
+        server.fail_keys(&[]);
+        let _relay = shop.rig.start();
+        server.start_again().unwrap();
+        let mut payloads = std::collections::BTreeSet::new();
+        eventually("the events of the outage", || {
+            payloads.extend(
+                server.take(TOPIC).unwrap().iter().filter_map(|record| record.value_text().parse::<u32>().ok()),
+            );
+            payloads.len() == 300
+        });
+        assert!(!shop.has_dead_letter("[destination_failed]"));
+    }
+}
+
+#[test]
+fn what_pubsub_cannot_carry_is_hashed_or_becomes_a_dead_letter() {
+    let server = PubSub::start().unwrap();
+    let shop = Shop::open("wal", &server, server.port());
+    shop.write_with_headers("repeat('k', 1025)", r#"'{"empty": ""}'"#);
+    shop.write_with_headers("'reserved'", r#"'{"Google-trace": "1"}'"#);
+    shop.write_with_headers("'long'", "jsonb_build_object('note', repeat('v', 1025))");
+    shop.rig.sql("SELECT walpost.enqueue('order', 'large', 'E', to_jsonb(repeat('y', 1900000)))");
+    shop.catch_up().assert_success();
+    let mut records = server.take(TOPIC).unwrap();
+    records.sort_by_key(|record| record.key.clone());
+    assert_eq!([records.len(), records[0].value_text().len()], [2, 1_900_002]);
+    assert!(records[1].key_text().starts_with("sha256:") && records[1].header("empty") == Some(""), "{:?}", records[1]);
+    assert!(shop.has_dead_letter("which Pub/Sub reserves") && shop.has_dead_letter("1024 bytes"));
+}
+
+#[test]
+fn check_and_run_warn_about_a_topic_that_discards_events() {
+    for mode in MODES {
+        let server = PubSub::start().unwrap();
+        let shop = Shop::open(mode, &server, server.port());
+        shop.write(1, "n");
+        assert_is_safe(&shop);
+        server.state().subscriptions.clear();
+        let warning = "[destination_discards] … accepts its events and discards them";
+        shop.call("check").assert_said(0, &[warning, "gcloud pubsub subscriptions create"]);
+        shop.call("run --drain").assert_said(0, &[warning]);
+        server.state().topics.insert(TOPIC.to_owned(), json!({"messageRetentionDuration": "604800s"}));
+        assert_is_safe(&shop);
+    }
+}
+
+#[test]
+fn check_names_each_subscription_that_loses_or_reorders_events() {
+    let server = PubSub::start().unwrap();
+    let shop = Shop::open("wal", &server, server.port());
+    shop.write(1, "n");
+    for (setting, value, finding) in [
+        ("enableMessageOrdering", json!(false), "warning: [destination_unsafe] … subscriptions/ … no message ordering"),
+        ("messageRetentionDuration", json!("600s"), "warning: [destination_unsafe] … within 600 seconds"),
+        ("detached", json!(true), "warning: [destination_discards] … no subscription"),
+        ("filter", json!("attributes:a"), "note: [destination_unsafe] … match none"),
+        ("expirationPolicy", json!({"ttl": "2678400s"}), "note: [destination_unsafe] … expiration period"),
+    ] {
+        server.create_topic(TOPIC).unwrap();
+        server.state().subscriptions.get_mut(TOPIC).unwrap()[setting] = value;
+        shop.call("check").assert_said(0, &[finding]);
+    }
+    server.create_topic(TOPIC).unwrap();
+    let export = json!({"topic": TOPIC, "bigqueryConfig": {"table": "shop.archive.events"}});
+    server.state().subscriptions.insert("archive".to_owned(), export);
+    assert_is_safe(&shop);
+}
+
+#[test]
+fn check_says_what_the_role_may_not_do_and_how_to_create_a_topic() {
+    let server = PubSub::start().unwrap();
+    let shop = Shop::open("wal", &server, server.port());
+    shop.write(1, "n");
+    server.state().role = Role::Publisher;
+    shop.call("check").assert_said(0, &["note: [destination_untested] … may not read", "roles/pubsub.viewer"]);
+    let drained = shop.call("run --drain");
+    assert!(drained.status.success() && !drained.log.contains("destination_"), "{}", drained.log);
+
+    server.state().role = Role::None;
+    assert!(shop.call("check").output.says("error: [destination_route_closed] … may not publish"));
+    server.state().topics.clear();
+    for role in [Role::Publisher, Role::PublisherAndViewer] {
+        server.state().role = role;
+        let checked = shop.call("check");
+        let command = format!("gcloud pubsub topics create {TOPIC} --project shop");
+        assert!(!checked.status.success() && checked.output.contains(&command), "{}", checked.output);
+    }
+}

@@ -1,0 +1,17 @@
+//! Google's emulator for Pub/Sub, which only some machines have.
+
+use std::io::{self, Write as _};
+use std::thread;
+
+use walpost_testkit::destinations::Emulator;
+
+/// Starts the emulator, or says that this test is skipped.
+pub(crate) fn emulator() -> Option<Emulator> {
+    if Emulator::is_installed() {
+        return Some(Emulator::start().unwrap());
+    }
+    let test = thread::current().name().unwrap_or("a test").to_owned();
+    // The harness would hide the output of `eprintln!`.
+    writeln!(io::stderr(), "skipped {test}: the Debian package {} is not installed", Emulator::PACKAGE).unwrap();
+    None
+}
