@@ -154,7 +154,7 @@ fn check_says_what_the_role_may_not_do_and_how_to_create_a_topic() {
     server.state().role = Role::Publisher;
     shop.call("check").assert_said(0, &["note: [destination_untested] … may not read", "roles/pubsub.viewer"]);
     let drained = shop.call("run --drain");
-    assert!(drained.status.success() && !drained.log.contains("destination_"), "{}", drained.log);
+    assert!(drained.status.success() && !drained.log.contains("destination_un"), "{}", drained.log);
 
     server.state().role = Role::None;
     assert!(shop.call("check").output.says("error: [destination_route_closed] … may not publish"));

@@ -1,6 +1,6 @@
 //! Makes a running relay report what `walpost check` would say about settings that lose acknowledged messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use walpost_core::time::Moment;
 
 use crate::{Connection, lock};
 
-/// A topic that stays in use is checked again after this long, because its settings can change.
+/// A topic that has had another message is checked again after this long, because its settings can change.
 const INTERVAL: Duration = Duration::from_mins(1);
 
 /// The most topics that are checked in one interval.
@@ -72,7 +72,8 @@ pub fn blocked(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding
 
 #[derive(Default)]
 pub(crate) struct Audit {
-    seen: BTreeSet<Arc<str>>,
+    /// The topics of this interval, and whether each has had a message since it was queued for its check.
+    seen: BTreeMap<Arc<str>, bool>,
     unchecked: Vec<String>,
     forget_at: Option<Moment>,
     checks: JoinSet<()>,
@@ -82,13 +83,23 @@ pub(crate) struct Audit {
 impl Audit {
     /// Notes a topic to which a message was delivered.
     pub(crate) fn add(&mut self, topic: &Arc<str>, now: Moment) {
-        if self.forget_at.is_none_or(|at| at <= now) && self.unchecked.is_empty() {
-            self.forget_at = Some(now.after(INTERVAL));
-            self.seen.clear();
-        }
-        if self.seen.len() < MAX_TOPICS && self.seen.insert(Arc::clone(topic)) {
+        self.renew(now);
+        if let Some(is_used_again) = self.seen.get_mut(topic) {
+            *is_used_again = true;
+        } else if self.seen.len() < MAX_TOPICS {
+            self.seen.insert(Arc::clone(topic), false);
             self.unchecked.push(topic.to_string());
         }
+    }
+
+    /// Starts the next interval if it is due. A check then follows even the last message of a topic that falls silent.
+    pub(crate) fn renew(&mut self, now: Moment) {
+        if self.forget_at.is_some_and(|at| now < at) || !self.unchecked.is_empty() {
+            return;
+        }
+        self.forget_at = Some(now.after(INTERVAL));
+        self.seen.retain(|_, is_used_again| std::mem::take(is_used_again));
+        self.unchecked.extend(self.seen.keys().map(ToString::to_string));
     }
 
     /// Checks the new topics in the background, unless a check is running.
@@ -132,5 +143,24 @@ fn report_unsafe_setting(finding: Finding, logged: &mut BTreeSet<String>) {
         lasting::show(finding, Lifetime::UNLESS_RENEWED);
     } else {
         lasting::show_setting(finding, Lifetime::UNLESS_RENEWED);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_message_of_a_topic_is_followed_by_a_check() {
+        let at = |seconds| Moment::since_origin(Duration::from_secs(seconds));
+        let mut audit = Audit::default();
+        audit.add(&"orders".into(), at(0));
+        audit.add(&"refunds".into(), at(0));
+        assert_eq!(std::mem::take(&mut audit.unchecked), ["orders", "refunds"]);
+        audit.add(&"orders".into(), at(20));
+        for (seconds, expected) in [(59, &[][..]), (60, &["orders"]), (120, &[])] {
+            audit.renew(at(seconds));
+            assert_eq!(std::mem::take(&mut audit.unchecked), expected);
+        }
     }
 }

@@ -148,6 +148,7 @@ impl KeyOrdered {
     fn upkeep(&mut self, now: Moment) {
         self.upkeep_at = now.after(UPKEEP_INTERVAL);
         self.queues.history.expire(now);
+        self.audit.renew(now);
         if let Some(destination) = (self.reload)() {
             self.destination = destination;
             self.denial = None;

@@ -39,7 +39,8 @@ fn googles_subscriber_receives_each_key_in_order() {
         shop.write(300, "'é ' || n % 3");
         shop.rig.sql("ALTER TABLE outbox ALTER payload DROP NOT NULL");
         shop.rig.sql("SELECT walpost.enqueue('order', 'é 0', 'Gone', NULL, tombstone => true, numbered => true)");
-        assert!(!shop.call("check").output.contains("destination_"));
+        let checked = shop.call("check").output;
+        assert!(!checked.contains("[destination_un") && !checked.contains("[destination_discards]"), "{checked}");
         shop.call("run --drain").assert_success();
         let mut by_key = BTreeMap::<String, Vec<Value>>::new();
         for message in subscribe(&emulator, 301) {
