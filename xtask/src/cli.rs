@@ -10,15 +10,15 @@ Benchmark options:
                      one-transaction, 20-topics, 500-topics, shards, table, kill, latency-500,
                      latency-5000, other-wal-live, bulk-load, bulk-load-all-tables, network,
                      network-latency, cluster, instructions, contracts, deferral, database, growth,
-                     fill, soak, destinations, poll-drain, poll-10-keys, poll-sent-rows,
+                     fill, soak, destinations, pubsub, poll-drain, poll-10-keys, poll-sent-rows,
                      poll-latency, poll-idle. poll selects the last five, and readme selects the
                      README's workloads for one broker
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka, deferring,
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,
                      protobuf, json-schema, cloudevents-binary, cloudevents-structured, body, mask,
-                     hash, encrypt, wrk, webhook, load-tool, rabbitmq, nats, redis, sqs, baseline,
-                     poll-baseline, debezium-server, uncompressed
+                     hash, encrypt, wrk, webhook, load-tool, rabbitmq, nats, redis, sqs, pubsub,
+                     python-publisher, baseline, poll-baseline, debezium-server, uncompressed
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20],
                      and in cluster [default: 2 or 10, by the load]
   --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240],

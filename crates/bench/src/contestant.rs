@@ -79,6 +79,10 @@ pub(crate) enum Contestant {
     Redis,
     /// walpost sending to a stand-in for SQS.
     Sqs,
+    /// walpost publishing to Google's emulator for Pub/Sub, or to a stand-in.
+    Pubsub,
+    /// Google's own Python client, publishing to the emulator.
+    PythonPublisher,
     /// The binary of `--baseline`, with the same destination.
     Baseline,
     /// The binary of `--baseline` in poll mode, on the table that it creates.
@@ -100,7 +104,10 @@ impl Contestant {
 
     pub(crate) fn is_walpost(self) -> bool {
         !self.is_peer()
-            && !matches!(self, Self::PgRecvlogical | Self::Producer | Self::Textbook | Self::TextbookParallel)
+            && !matches!(
+                self,
+                Self::PgRecvlogical | Self::Producer | Self::PythonPublisher | Self::Textbook | Self::TextbookParallel
+            )
     }
 
     /// Returns whether the contestant publishes to Kafka.
@@ -152,6 +159,8 @@ impl fmt::Display for Contestant {
             Self::Nats => "walpost, NATS",
             Self::Redis => "walpost, Redis",
             Self::Sqs => "walpost, SQS",
+            Self::Pubsub => "walpost, Pub/Sub",
+            Self::PythonPublisher => "Python publisher",
             Self::Baseline | Self::PollBaseline => "walpost, baseline",
         })
     }

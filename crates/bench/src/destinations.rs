@@ -2,9 +2,9 @@
 
 mod brokers;
 mod limited;
-mod webhook;
+pub(crate) mod relay;
+pub(crate) mod webhook;
 
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
@@ -12,14 +12,12 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use serde::{Deserialize, Serialize};
 use walpost_testkit::delay::Delay;
 use walpost_testkit::destinations::{Nats, Nodes, RabbitMq, Redis};
-use walpost_testkit::failure::succeed;
-use walpost_testkit::relay::{Config, Walpost, toml_string};
+use walpost_testkit::relay::{Config, Walpost};
 
 use crate::contestant::Contestant;
-use crate::meter::{Meter, peak_mb_of};
-use crate::outbox::{self, Backlog, Outbox, PUBLICATION, TABLE};
+use crate::meter::peak_mb_of;
+use crate::outbox::{self, Backlog, Outbox};
 use crate::report::{Measurements, Metric};
-use crate::running::Running;
 use crate::steady::latency;
 use crate::steady::traffic::{Publisher, Traffic};
 use crate::testbed::Testbed;
@@ -231,17 +229,9 @@ impl<'a> Prepared<'a> {
 
     fn drain(&self, backlog: &Backlog, contestant: Contestant) -> Result<Measurements> {
         let walpost = self.relay(&backlog.outbox, contestant)?;
-        let mut meter = Meter::start(self.testbed)?;
-        let running = Running::Relays(vec![walpost.begin(&["run", "--until", &backlog.end])?]);
-        meter.watch(&running, TIMEOUT)?;
-        let (reading, log) = meter.stop(running)?;
+        let measurements = relay::drain(self.testbed, &walpost, backlog)?;
         self.arrivals(backlog.shape.events)?;
-        let events = f64::from(backlog.shape.events);
-        let duration = reading.wall.saturating_sub(log.first_event()?).max(drain::TIMESTAMP_RESOLUTION);
-        Ok(Measurements::default()
-            .with(Metric::EventsPerSecond, events / duration.as_secs_f64())
-            .with(Metric::CpuUs, reading.cpu.as_secs_f64() * 1e6 / events)
-            .with(Metric::PeakMb, reading.peak_mb))
+        Ok(measurements)
     }
 
     fn latency(&self, pace: Pace, contestant: Contestant) -> Result<Measurements> {
@@ -265,23 +255,7 @@ impl<'a> Prepared<'a> {
     }
 
     fn relay(&self, outbox: &Outbox, contestant: Contestant) -> Result<Walpost> {
-        self.relay_with(outbox, contestant, |config| self.receiver.relay_config(config, self.port()))
-    }
-
-    fn relay_with(
-        &self,
-        outbox: &Outbox,
-        contestant: Contestant,
-        sink: impl FnOnce(Config) -> Config,
-    ) -> Result<Walpost> {
-        let slot = new_slot(outbox)?;
-        let config = Config::new(&outbox.database.url(), &slot)
-            .set("source", "publication", &toml_string(PUBLICATION))
-            .set("log", "format", r#""json""#)
-            .outbox(TABLE, &[]);
-        let walpost = Walpost::new(self.testbed.program(contestant), &sink(config))?;
-        succeed(&walpost, "init")?;
-        Ok(walpost)
+        relay::init(self.testbed, outbox, contestant, |config| self.receiver.relay_config(config, self.port()))
     }
 
     /// Returns the arrival of each event, by its number. Fails unless each has arrived exactly once.
@@ -303,7 +277,7 @@ impl<'a> Prepared<'a> {
     fn debezium_server(&self, backlog: &Backlog) -> Result<Measurements> {
         let properties = self.receiver.debezium_properties(self.port()).into_iter();
         let properties = properties.map(|(name, value)| (format!("debezium.sink.{name}"), value)).collect();
-        let server = peer::start_server(&backlog.outbox.database, &new_slot(&backlog.outbox)?, properties)?;
+        let server = peer::start_server(&backlog.outbox.database, &relay::new_slot(&backlog.outbox)?, properties)?;
         let mut samples = vec![(Instant::now(), 0)];
         let mut deadline = Instant::now() + TIMEOUT;
         let mut total = 0;
@@ -320,11 +294,4 @@ impl<'a> Prepared<'a> {
         let rate = (total - half) as f64 / halfway_at.elapsed().as_secs_f64();
         Ok(Measurements::default().with(Metric::EventsPerSecond, rate).with(Metric::PeakMb, peak_mb_of(server.pid())))
     }
-}
-
-fn new_slot(outbox: &Outbox) -> Result<String> {
-    static SLOTS: AtomicU32 = AtomicU32::new(0);
-    let slot = format!("destination_{}", SLOTS.fetch_add(1, Ordering::Relaxed));
-    outbox.create_slot(&slot)?;
-    Ok(slot)
 }

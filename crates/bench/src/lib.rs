@@ -25,6 +25,7 @@ mod options;
 mod outbox;
 mod peer;
 mod poll;
+mod pubsub;
 mod report;
 mod running;
 mod setup;
@@ -44,6 +45,7 @@ pub use options::Options;
 use outbox::{Backlog, Outbox};
 use report::{Contest, Measurements, Report, Turn};
 use testbed::Testbed;
+use walpost_testkit::destinations::Emulator;
 use walpost_testkit::servers::install;
 use workload::{Pace, Plan, Rows, Shape, Task, Workload};
 
@@ -99,6 +101,9 @@ impl Run<'_> {
         match plan.task {
             Task::Growth(case) if case.needs_postgres_15() && !testbed.has_row_filters()? => {
                 println!("    skipped, because it requires PostgreSQL 15 or later");
+            }
+            Task::Pubsub(case) if case.lacks_emulator() => {
+                println!("    skipped, because the package {} is not installed", Emulator::PACKAGE);
             }
             Task::Growth(case) => {
                 let comparisons = case.measure(testbed)?;
@@ -159,7 +164,12 @@ fn measure_on_one_broker(run: &mut Run<'_>, testbed: &Testbed, plans: &[Plan]) -
     if plans.iter().any(|plan| {
         !matches!(
             plan.workload,
-            Workload::Destinations | Workload::Database | Workload::Growth | Workload::Fill | Workload::Soak
+            Workload::Destinations
+                | Workload::Pubsub
+                | Workload::Database
+                | Workload::Growth
+                | Workload::Fill
+                | Workload::Soak
         )
     }) {
         warm_up(testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
@@ -269,6 +279,10 @@ fn run_workload(testbed: &Testbed, plan: &Plan) -> Result<Contest> {
         }
         Task::Destination(case) => {
             let prepared = destinations::Prepared::new(testbed, case)?;
+            rounds(&|contestant, _| prepared.turn(contestant))?
+        }
+        Task::Pubsub(case) => {
+            let prepared = pubsub::Prepared::new(testbed, case)?;
             rounds(&|contestant, _| prepared.turn(contestant))?
         }
         Task::Deferral(sizes) => rounds(&|_, _| deferral::turn(testbed, sizes))?,

@@ -102,6 +102,7 @@ impl Options {
             Workload::Destinations => {
                 return destinations::plans(&or(&self.round_trips, &destinations::ROUND_TRIPS), self.scale);
             }
+            Workload::Pubsub => return crate::pubsub::plans(self.scale),
             Workload::Database => return crate::database::plans(self.scale),
             Workload::Growth => return crate::growth::plans(self.scale),
             Workload::Soak => return crate::database::soak_plans(self.scale),

@@ -14,6 +14,7 @@ mod metric;
 mod network;
 mod page;
 mod polling;
+mod pubsub;
 #[cfg(test)]
 mod readme;
 mod spread;
@@ -35,6 +36,7 @@ use growth::Growth;
 pub(crate) use metric::{Measurements, Metric, milliseconds};
 use page::Page;
 use polling::Polling;
+use pubsub::Pubsub;
 use serde::{Deserialize, Serialize};
 use spread::Spread;
 pub(crate) use spread::number;
@@ -84,6 +86,8 @@ pub(crate) struct Report {
     soak: Option<Database>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     destinations: Option<Destinations>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pubsub: Option<Pubsub>,
 }
 
 /// The turns of one workload, in the order in which they ran.
@@ -139,6 +143,10 @@ impl Report {
                 let empty =
                     Destinations { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
                 self.destinations.get_or_insert(empty).contests.push(contest);
+            }
+            _ if contest.workload == Workload::Pubsub => {
+                let empty = Pubsub { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
+                self.pubsub.get_or_insert(empty).contests.push(contest);
             }
             _ if matches!(contest.workload, Workload::Database | Workload::Fill | Workload::Soak) => {
                 let empty = Database { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
@@ -196,6 +204,7 @@ impl Report {
             soak: self.soak.take().or(published.soak.take()),
             growth: self.growth.take().or(published.growth.take()),
             fill: self.fill.take().or(published.fill.take()),
+            pubsub: self.pubsub.take().or(published.pubsub.take()),
             destinations,
             ..if self.contests.is_empty() { published } else { self }
         }

@@ -14,6 +14,7 @@ use crate::fill;
 use crate::growth;
 use crate::network::Network;
 use crate::options::value_name;
+use crate::pubsub::{self, Keys, Server};
 use crate::report::number;
 
 /// The name of a workload. [`Workload::plan`] defines it.
@@ -52,6 +53,7 @@ pub(crate) enum Workload {
     Fill,
     Soak,
     Destinations,
+    Pubsub,
     PollDrain,
     #[value(name = "poll-10-keys")]
     PollTenKeys,
@@ -106,6 +108,8 @@ pub(crate) enum Task {
     Growth(growth::Case),
     /// Publish to a destination other than Kafka.
     Destination(Case),
+    /// Publish a backlog to a stand-in for Pub/Sub, or to its emulator.
+    Pubsub(pubsub::Case),
 }
 
 /// One transaction that inserts into another table.
@@ -215,6 +219,7 @@ impl Workload {
             Self::Fill => Task::Fill(fill::Case::at(scale)),
             Self::Deferral => Task::Deferral(deferral::Sizes::at(scale)),
             Self::Destinations => Task::Destination(Case::Drain { sink: Sink::Webhook, rows, round_trip_ms: 0 }),
+            Self::Pubsub => Task::Pubsub(pubsub::Case::new(Server::StandIn, Keys::Distinct, scale)),
             Self::PollDrain => Task::Poll(rows),
             Self::PollTenKeys => Task::Poll(Rows { keys: 10, ..rows }),
             Self::PollSentRows => Task::Poll(Rows { sent: scaled(10_000_000, scale), ..rows }),
@@ -263,6 +268,7 @@ impl Workload {
             Self::Deferral => vec![Contestant::Deferring],
             Self::PollDrain => vec![Poll, Contestant::PollBaseline, Textbook, TextbookParallel, Namastack],
             Self::Destinations => vec![Null, Contestant::Wrk, Contestant::Webhook, Contestant::DebeziumServer],
+            Self::Pubsub => vec![Contestant::Webhook, Contestant::Pubsub, Contestant::PythonPublisher],
             Self::PollTenKeys => vec![Poll, Textbook],
             Self::PollSentRows => vec![Poll],
             Self::PollLatency | Self::PollIdle => vec![Poll, Textbook, Namastack],
@@ -281,6 +287,7 @@ impl Workload {
             | Self::Latency
             | Self::Contracts
             | Self::Deferral
+            | Self::Pubsub
             | Self::PollTenKeys
             | Self::PollSentRows => 3..=3,
             Self::Network | Self::NetworkLatency | Self::Instructions | Self::Database | Self::Fill | Self::Soak => {
@@ -336,6 +343,7 @@ impl fmt::Display for Task {
             Self::Fill(case) => case.fmt(f),
             Self::Deferral(sizes) => sizes.fmt(f),
             Self::Destination(case) => case.fmt(f),
+            Self::Pubsub(case) => case.fmt(f),
             Self::Idle(seconds) => write!(f, "An empty table for {seconds} s"),
         }
     }

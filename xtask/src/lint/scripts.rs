@@ -13,14 +13,24 @@ const DENO_OPTIONS: &str =
     r#"{"compilerOptions": {"checkJs": true, "strict": true, "lib": ["dom", "dom.iterable", "es2022"]}}"#;
 
 const WEBHOOK_RECEIVER: &str = "examples/webhook/receiver.py";
+const PUBSUB_PUBLISHER: &str = "crates/bench/src/pubsub/publisher.py";
 
 pub(super) fn python() -> Result<()> {
     let mut ruff = Tool::RUFF.command()?;
-    ruff.args(["check", "--isolated", "--no-cache", "--select", "E4,E7,E9,F,B,ANN", WEBHOOK_RECEIVER, "tests"]);
+    ruff.args(["check", "--isolated", "--no-cache", "--select", "E4,E7,E9,F,B,ANN"]);
+    ruff.args([WEBHOOK_RECEIVER, PUBSUB_PUBLISHER, "tests"]);
     // These programs have their own settings.
     run(ruff.args(["--exclude", "frameworks"]))?;
+    run(mypy()?.arg(WEBHOOK_RECEIVER))?;
+    // Google's client is in another environment. It has annotations, but no `py.typed` that declares them.
+    let python = Tool::PUBSUB_PYTHON.command()?;
+    run(mypy()?.args([PUBSUB_PUBLISHER, "--follow-untyped-imports", "--python-executable"]).arg(python.get_program()))
+}
+
+fn mypy() -> Result<Command> {
     let mut mypy = Tool::WEBHOOK_PYTHON.command()?;
-    run(mypy.args(["-m", "mypy", "--strict", WEBHOOK_RECEIVER, "--cache-dir"]).arg(target_directory()?.join("mypy")))
+    mypy.args(["-m", "mypy", "--strict", "--cache-dir"]).arg(target_directory()?.join("mypy"));
+    Ok(mypy)
 }
 
 pub(super) fn javascript() -> Result<()> {

@@ -12,7 +12,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use walpost_testkit::destinations::{HttpServer, Reply};
 
-use super::{Prepared, Sink};
+use super::{Prepared, Sink, relay};
 use crate::contestant::Contestant;
 use crate::outbox::{Outbox, number_of};
 use crate::report::{Measurements, Metric};
@@ -51,7 +51,7 @@ pub(super) fn turn(prepared: &Prepared<'_>, contestant: Contestant, sink: Sink, 
     let server = if is_queue { queue(Arc::clone(&state))? } else { worker(Arc::clone(&state))? };
     let outbox = Outbox::create(prepared.testbed)?;
     let url = format!("'http://127.0.0.1:{}/1/events.fifo'", server.port());
-    let walpost = prepared.relay_with(&outbox, contestant, |config| {
+    let walpost = relay::init(prepared.testbed, &outbox, contestant, |config| {
         if !is_queue {
             return config.sink("webhook").set("sink.webhook", "url", &url).set(
                 "sink.webhook",

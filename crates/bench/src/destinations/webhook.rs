@@ -32,6 +32,12 @@ for name, length in pairs({
 }) do wrk.headers[name] = string.rep("x", length) end
 "#;
 
+/// Makes a relay post signed webhooks to this port.
+pub(crate) fn configure(config: Config, port: u16) -> Config {
+    let config = config.sink("webhook").set("sink.webhook", "url", &format!("'http://127.0.0.1:{port}'"));
+    config.set("sink.webhook", "secret", &format!("'{SECRET}'"))
+}
+
 pub(super) struct Endpoint {
     server: HttpServer,
     arrivals: Arc<Mutex<Vec<Numbered>>>,
@@ -56,8 +62,7 @@ impl Receiver for Endpoint {
     }
 
     fn relay_config(&self, config: Config, port: u16) -> Config {
-        let config = config.sink("webhook").set("sink.webhook", "url", &format!("'http://127.0.0.1:{port}'"));
-        config.set("sink.webhook", "secret", &format!("'{SECRET}'"))
+        configure(config, port)
     }
 
     fn debezium_properties(&self, port: u16) -> Vec<(&'static str, String)> {

@@ -54,7 +54,11 @@ impl Page {
     pub(super) fn fill(self, text: &str, report: &Report) -> Result<String> {
         let sections = match self {
             Self::Benchmarks => {
-                vec![("summary", Summary(report).to_string()), ("cluster results", cluster_results(report))]
+                vec![
+                    ("summary", Summary(report).to_string()),
+                    ("cluster results", cluster_results(report)),
+                    ("Pub/Sub results", or_command(report.pubsub.as_ref(), "--only pubsub")),
+                ]
             }
             Self::Results => vec![
                 ("results", report.to_string()),
@@ -199,6 +203,7 @@ impl fmt::Display for Contest {
             | Task::Fill(_)
             | Task::Database(_)
             | Task::Growth(_)
+            | Task::Pubsub(_)
             | Task::Destination(_) => None,
         };
         let name = format!("`{}`", self.workload);
