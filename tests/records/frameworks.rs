@@ -251,11 +251,9 @@ fn the_first_service_goes_from_its_migration_to_its_test() {
         let broker = Kafka::start().unwrap();
         let page = read(FIRST_SERVICE).replace("localhost:9092", broker.bootstrap());
         let (postgres, mut shell) = first_service_shell(wal_level, &page, &example);
-        shell.before("psql $DATABASE_URL -f tables.sql");
-        let migrate_test_database = "psql $TEST_DATABASE_URL -v ON_ERROR_STOP=1 -f tables.sql -f outbox.up.sql";
+        shell.before("psql $DATABASE_URL -f tables.sql; psql $TEST_DATABASE_URL -f tables.sql");
         let page = page
             .replace("localhost:5432", &format!("127.0.0.1:{}", postgres.endpoint().port()))
-            .replace("$ walpost init -c", &format!("$ {migrate_test_database}\n$ walpost init -c"))
             // The consumer runs until it is stopped.
             .replace(
                 "$ python shipping.py",

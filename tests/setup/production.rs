@@ -117,9 +117,11 @@ impl Site {
         self.write("walpost.toml", &config);
     }
 
-    /// Runs all SQL blocks of a step.
-    fn run_sql(&self, server: &Postgres, heading: &str) {
-        self.write("step.sql", &blocks(&step(heading), "sql").join("\n"));
+    /// Runs all SQL blocks of a passage.
+    fn run_sql(&self, server: &Postgres, passage: &str) {
+        let statements = blocks(passage, "sql");
+        assert!(!statements.is_empty(), "no SQL in {passage}");
+        self.write("step.sql", &statements.join("\n"));
         self.shell.run(&format!("psql '{}' -v ON_ERROR_STOP=1 -f step.sql", server.url("shop")));
     }
 
@@ -182,10 +184,10 @@ fn assert_no_finding(http: SocketAddr) {
 fn production_walkthrough_exports_no_finding_and_survives_a_failover() {
     let mut site = Site::start();
     let first_http = free_address();
-    site.run_sql(&site.primary, "1. Create the roles");
+    site.run_sql(&site.primary, &step("1. Create the roles"));
     site.write_files(first_http);
-    site.run_sql(&site.primary, "4. Set up the database");
-    site.run_sql(&site.standby, "4. Set up the database");
+    site.run_sql(&site.primary, &step("4. Set up the database"));
+    site.run_sql(&site.standby, &step("4. Set up the database"));
     site.wait_for_standby();
     site.shell.follow(&step("4. Set up the database"));
 
@@ -194,7 +196,7 @@ fn production_walkthrough_exports_no_finding_and_survives_a_failover() {
     let second = site.start_instance(second_http, "standing_by");
     site.shell.follow(&step("5. Run two instances"));
     site.shell.follow(&step("6. Check the pruning"));
-    site.run_sql(&site.primary, "7. Set objectives and alerts");
+    site.run_sql(&site.primary, &read("docs/production-details.md"));
     let start = Instant::now();
     eventually("a round of checks", || {
         assert_no_finding(first_http);

@@ -89,7 +89,7 @@ fn a_generated_password_works_in_the_url() {
 #[test]
 fn the_manuals_variables_and_the_applications_url_replace_the_file() {
     let shop = Ordinary::before_migration(&*WALPOST, Mode::Poll).unwrap();
-    let page = read("docs/deploy.md");
+    let page = read("docs/deploy-details.md");
     let variables = blocks(section(&page, "Platforms without files"), "shell")[0];
     let mut shell = Shell::new();
     shell.before(&variables.replace("kafka:9092", shop.kafka.bootstrap()));

@@ -24,12 +24,17 @@ fn follow(page: &str) -> Shell {
 }
 
 #[test]
-fn tutorial_delivers_its_events_without_warnings() {
+fn tutorial_delivers_its_events_and_warns_only_of_what_it_breaks() {
     let shell = follow(&read(TUTORIAL));
     let log = fs::read_to_string(shell.directory().join("walpost.log")).unwrap();
     // The test's server is not durable.
     let is_unexpected = |line: &str| line.contains(" WARN walpost") && !line.says("[fsync_off]");
     assert!(log.says("[drained]") && !log.lines().any(is_unexpected), "{log}");
+
+    let broken = fs::read_to_string(shell.directory().join("broken.log")).unwrap();
+    for code in ["[row_dead_lettered]", "[dlq_entry_sent]", "[slot_missing]", "[fill_started]"] {
+        assert!(broken.says(code), "{code} is not in:\n{broken}");
+    }
 }
 
 #[test]

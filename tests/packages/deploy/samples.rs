@@ -95,8 +95,8 @@ fn run_container(shop: &Ordinary, pod: &Value, arguments: &[&str]) {
 #[test]
 #[ignore = "slow: installs Helm"]
 fn both_examples_of_the_chart_set_up_a_new_database() {
-    let page = read("docs/deploy.md");
-    let of_administrator = blocks(page.split("### Commands in a Job").nth(1).unwrap(), "yaml")[0];
+    let page = read("docs/deploy-details.md");
+    let of_administrator = blocks(page.split("### Set up without a migration").nth(1).unwrap(), "yaml")[0];
     for further_values in [None, Some(of_administrator)] {
         let shop = Ordinary::before_migration(&*WALPOST, Mode::Wal).unwrap();
         if further_values.is_some() {
