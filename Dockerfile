@@ -1,4 +1,8 @@
 # A small image of the release binary. OpenSSL is linked statically (feature `vendored`); glibc is Debian 12's.
+#
+#   docker build -t walpost .                                    compiles the sources
+#   docker build -t walpost --build-context binary=DIRECTORY .   wraps an unpacked archive of `cargo xtask dist`
+#
 FROM rust:1.95.0-slim-bookworm AS build
 # The image's own toolchain, without the components for developers that rust-toolchain.toml asks for.
 ENV RUSTUP_TOOLCHAIN=1.95.0
@@ -14,14 +18,20 @@ RUN cargo build --profile "$PROFILE" --locked --package walpost --features vendo
     && strip -o walpost "target/$PROFILE/walpost" \
     && cargo xtask notices > NOTICES
 
+# These files have the same paths in the archive, so a build context named `binary` can replace this stage.
+FROM scratch AS binary
+COPY --from=build /src/walpost /src/LICENSE-APACHE /src/LICENSE-MIT /src/NOTICES /
+
 FROM debian:bookworm-slim
 # A new named volume at /var/lib/walpost inherits the directory's owner, so it can hold a checkpoint file.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates tini && rm -rf /var/lib/apt/lists/* \
     && groupadd --system --gid 999 walpost \
     && useradd --system --uid 999 --gid 999 --no-log-init --home-dir /var/lib/walpost --shell /usr/sbin/nologin walpost \
     && install -d -o walpost -g walpost /var/lib/walpost
-COPY --from=build /src/walpost /usr/local/bin/walpost
-COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /src/NOTICES /usr/share/doc/walpost/
+COPY --from=binary /walpost /usr/local/bin/walpost
+COPY --from=binary /LICENSE-APACHE /LICENSE-MIT /NOTICES /usr/share/doc/walpost/
+# A wrapped binary may be for another CPU, or need a newer glibc.
+RUN walpost --version
 # Numeric, because Kubernetes cannot verify runAsNonRoot for a user name.
 USER 999:999
 ENV WALPOST_CONFIG=/etc/walpost/walpost.toml

@@ -11,7 +11,10 @@
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:9092 \
 #     --topic outbox.event.order --from-beginning --property print.key=true --property print.headers=true
 #
-# This file needs Compose 2.23.1 or later, and the build needs 4 GB of memory.
+# This file needs Compose 2.23.1 or later, and the build needs 4 GB of memory. To run an image that is already built,
+# name it in WALPOST_IMAGE. Without `--no-build`, Compose compiles walpost if it cannot pull that image.
+#
+#   WALPOST_IMAGE=walpost docker compose up --no-build
 #
 # `docker compose --profile monitoring up --build` adds Prometheus (http://127.0.0.1:9090) and Grafana
 # (http://127.0.0.1:3000). PROMETHEUS_PORT and GRAFANA_PORT change their ports.
@@ -54,6 +57,8 @@ services:
 
   # Creates the outbox table, the publication, the slot and the first checkpoint. Safe to run again.
   init:
+    # If this is empty, Compose names the image that it builds.
+    image: ${WALPOST_IMAGE:-}
     build:
       context: .
       args: { PROFILE: release }
@@ -67,6 +72,7 @@ services:
       postgres: { condition: service_healthy }
 
   walpost:
+    image: ${WALPOST_IMAGE:-}
     build:
       context: .
       args: { PROFILE: release }

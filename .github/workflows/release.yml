@@ -48,7 +48,7 @@ jobs:
             target/dist
             target/release-notes.md
           if-no-files-found: error
-      - uses: actions/upload-pages-artifact@v4.0.0
+      - uses: actions/upload-pages-artifact@v5.0.0
         with:
           path: target/manual
           retention-days: 30
@@ -114,5 +114,5 @@ jobs:
       name: github-pages
       url: ${{ steps.deployment.outputs.page_url }}
     steps:
-      - uses: actions/deploy-pages@v4.0.5
+      - uses: actions/deploy-pages@v5.0.0
         id: deployment

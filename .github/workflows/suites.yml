@@ -110,7 +110,7 @@ jobs:
       - uses: actions/checkout@v6.0.1
         with:
           persist-credentials: false
-      - uses: Swatinem/rust-cache@v2.8.1
+      - uses: Swatinem/rust-cache@v2.9.2
         if: github.ref_type != 'tag'
       - name: Put GNU's tar and coreutils first
         run: |

@@ -93,12 +93,15 @@ fn compose_dependencies_exist_and_can_complete() {
                 condition => panic!("{name}: {condition}"),
             }
         }
-        match service.as_mapping_get("image").map(|image| image.as_str().unwrap()) {
-            Some(image) => assert!(
+        let image = text(service, &["image"]);
+        if service.as_mapping_get("build").is_some() {
+            assert_eq!(text(service, &["build", "context"]), ".", "{name}");
+            assert_eq!(image, "${WALPOST_IMAGE:-}", "{name}");
+        } else {
+            assert!(
                 image.rsplit_once(':').is_some_and(|(_, tag)| tag.contains(|c: char| c.is_ascii_digit())),
                 "{image}"
-            ),
-            None => assert_eq!(text(service, &["build", "context"]), ".", "{name}"),
+            );
         }
     }
     // The image's temporary setup server listens only on the Unix socket.
@@ -121,12 +124,12 @@ fn arguments_of<'a>(instructions: &'a [(String, String)], name: &str) -> Vec<&'a
 fn image_uses_the_pinned_toolchain_and_build_dependencies() {
     let instructions = instructions();
     let stages = arguments_of(&instructions, "FROM");
-    assert_eq!(stages.len(), 2, "{stages:?}");
+    let [compiler, "scratch AS binary", runtime] = stages[..] else { panic!("{stages:?}") };
     let toolchain = read("rust-toolchain.toml");
     let channel = toolchain.split('"').nth(1).unwrap();
-    assert!(stages[0].starts_with(&format!("rust:{channel}-")), "{stages:?} is not {channel}");
-    // The binary links against the first stage's glibc and runs on the second stage's.
-    assert!(stages.iter().all(|stage| stage.contains("bookworm")), "{stages:?}");
+    assert!(compiler.starts_with(&format!("rust:{channel}-")), "{stages:?} is not {channel}");
+    // The binary links against the first stage's glibc and runs on the last stage's.
+    assert!(compiler.contains("bookworm") && runtime.contains("bookworm"), "{stages:?}");
     let commands = arguments_of(&instructions, "RUN");
     let installed: BTreeSet<&str> = commands[0].split_whitespace().collect();
     // OpenSSL's Configure needs Perl, and librdkafka's configure script needs a C and a C++ compiler.
@@ -162,9 +165,7 @@ fn image_runs_existing_commands_as_non_root() {
         serde_json::from_str::<Vec<String>>(list).unwrap()
     };
     assert_eq!(arguments("ENTRYPOINT"), ["tini", "-s", "--", "walpost"]);
-    assert!(
-        arguments_of(&instructions, "COPY").iter().any(|copy| copy.ends_with("/src/walpost /usr/local/bin/walpost"))
-    );
+    assert!(arguments_of(&instructions, "COPY").contains(&"--from=binary /walpost /usr/local/bin/walpost"));
     assert_ne!(arguments_of(&instructions, "USER"), ["root"]);
     let user = arguments_of(&instructions, "USER")[0];
     assert!(user.split(':').all(|id| id.parse::<u32>().is_ok_and(|id| id > 0)), "runAsNonRoot rejects USER {user}");

@@ -117,7 +117,8 @@ fn docker() -> Command {
 
 fn compose() -> Command {
     let mut compose = docker();
-    compose.args(["compose", "--project-name", NAME]);
+    // `up --build` would overwrite the image that this variable names.
+    compose.args(["compose", "--project-name", NAME]).env_remove("WALPOST_IMAGE");
     compose
 }
 

@@ -52,7 +52,7 @@ const SMOKE: &[&str] = &[
 ];
 
 /// The smoke tests that run in a container.
-const SMOKE_AS_ROOT: &[&str] = &["packages::debian::", "packages::image::"];
+const SMOKE_AS_ROOT: &[&str] = &["packages::debian::", "packages::image::image_"];
 
 /// The options of `cargo xtask dist`. The doc comments on the fields are their help text.
 #[derive(Debug, PartialEq, Eq, clap::Args)]

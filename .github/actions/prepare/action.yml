@@ -9,7 +9,7 @@ inputs:
 runs:
   using: composite
   steps:
-    - uses: mamba-org/setup-micromamba@v2.0.4
+    - uses: mamba-org/setup-micromamba@v3.0.0
       with:
         init-shell: none
     # A release uses no cache, so that an earlier run cannot affect its packages.
@@ -20,7 +20,7 @@ runs:
           ~/.cache/walpost-dev
           /var/cache/walpost-dev
         key: services-${{ runner.arch }}-${{ github.job }}-${{ inputs.suite }}-${{ hashFiles('crates/testkit/src/servers/**', 'xtask/src/semver.rs', 'xtask/src/dependencies.rs') }}
-    - uses: Swatinem/rust-cache@v2.8.1
+    - uses: Swatinem/rust-cache@v2.9.2
       if: github.ref_type != 'tag'
       with:
         key: ${{ inputs.suite }}

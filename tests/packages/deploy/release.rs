@@ -34,5 +34,5 @@ fn no_job_that_may_write_checks_out_the_sources() {
             assert!(items(&job["steps"]).all(|step| !step.to_string().contains("actions/checkout")), "{job}");
         }
     }
-    assert_eq!(writers, 2);
+    assert_eq!(writers, 3);
 }
