@@ -79,6 +79,8 @@ fn small_run_reports_every_metric_of_every_workload() {
     }
     assert!(page.contains("### Columns") && page.contains("| slot lag s | maximum age"), "{page}");
     assert!(page.contains("| to the textbook loop | "), "{page}");
+    let load = read("database.md");
+    assert!(load.contains("\n| 500 events/s | ") && !load.contains("| Poll mode"), "{load}");
     for chart in ["drain", "cpu", "memory", "latency"].map(|name| format!("benchmarks/{name}.svg")) {
         assert!(page.contains(&chart) && read(&chart).contains("walpost, Kafka"), "{chart}");
     }
@@ -90,7 +92,7 @@ fn small_run_reports_the_growth_of_every_shape() {
     let out = Scratch::new("bench").unwrap();
     let arguments = ["--scale=0.001", "--only=growth", "--walpost", &WALPOST, "--out", out.path().to_str().unwrap()];
     walpost_bench::run(&Options::from_arguments(arguments).unwrap()).unwrap();
-    let page = fs::read_to_string(out.path().join("database.md")).unwrap();
+    let page = fs::read_to_string(out.path().join("RESULTS.md")).unwrap();
     for case in ["20 → 200 adopted partitions", "20 → 200 tenants of a pattern", "20 → 200 deferred rows"] {
         assert_eq!(page.matches(&format!("\n| {case} | ")).count(), 2, "statements and buffers: {page}");
     }

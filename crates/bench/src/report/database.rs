@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::page::{cell, table};
+use super::page::{cell, origin, table};
 use super::{Contest, Metric};
 use crate::contestant::Contestant::{Baseline, Kafka};
 use crate::database::Work;
@@ -18,6 +18,9 @@ const STEADY: &[Metric] = &[
     Metric::ServerCpuPercent,
     Metric::P50Ms,
 ];
+/// The columns of [`Load`].
+const LOAD: &[Metric] =
+    &[Metric::Connections, Metric::StatementsPerSecond, Metric::WalPerSecond, Metric::ServerCpuPercent];
 const SINGLE: &[Metric] = &[Metric::DrainSeconds, Metric::WalPerEvent];
 const ROUND_TRIPS: &[Metric] = &[
     Metric::StatusRoundTrips,
@@ -69,11 +72,10 @@ pub(super) struct Database {
 /// Formats the results as Markdown.
 impl fmt::Display for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Measured with `{}`.", self.command)?;
+        origin(f, &self.command, &self.facts)?;
         if self.contests.iter().any(Contest::has_baseline) {
-            write!(f, " The baseline's results are in brackets.")?;
+            writeln!(f, "The baseline's results are in brackets.\n")?;
         }
-        writeln!(f, "\n")?;
         let growth = "growth of the buffers";
         let tables = [
             ("`database`", STEADY),
@@ -92,8 +94,28 @@ impl fmt::Display for Database {
             headings.extend(metrics.iter().map(|metric| metric.heading()));
             table(f, &headings, self.contests.iter().filter(|contest| metrics_of(contest) == metrics).map(row))?;
         }
-        let facts = self.facts.iter().filter(|(name, _)| ["date", "commit", "machine"].contains(&name.as_str()));
-        table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name.clone(), fact.clone()]))
+        Ok(())
+    }
+}
+
+/// The manual's one table of the database results: what a running relay in WAL mode costs the server.
+pub(super) struct Load<'a>(pub(super) &'a Database);
+
+impl fmt::Display for Load<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self(database) = self;
+        let mut rows = Vec::new();
+        for contest in database.contests.iter().filter(|contest| metrics_of(contest) == STEADY) {
+            let name = contest.task.to_string();
+            let Some(load) = name.strip_prefix("WAL mode, ") else { continue };
+            let mut cells = vec![load.to_owned()];
+            cells.extend(LOAD.iter().map(|metric| cell(contest.spread(Kafka, *metric), metric.decimals())));
+            rows.push(cells);
+        }
+        let mut headings = vec!["load"];
+        headings.extend(LOAD.iter().map(|metric| metric.heading()));
+        table(f, &headings, rows.into_iter())?;
+        origin(f, &database.command, &database.facts)
     }
 }
 

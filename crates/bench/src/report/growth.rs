@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use walpost_testkit::cost::{Cost, Work};
 
 use super::number;
-use super::page::table;
+use super::page::{origin, table};
 use crate::growth::{Case, Comparison};
 
 /// The growth results, and the run that measured them.
@@ -21,7 +21,8 @@ pub(super) struct Growth {
 /// Formats the results as Markdown.
 impl fmt::Display for Growth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Measured with `{}` in {} minutes.\n", self.command, self.minutes)?;
+        origin(f, &self.command, &self.facts)?;
+        writeln!(f, "The run took {} minutes.\n", self.minutes)?;
         self.table_of(f, "statements", |cost| cost.statements)?;
         self.table_of(f, "buffers", |cost| cost.buffers)?;
         if let Some(bytes) = self.comparisons().map(|comparison| comparison.large.backend_bytes).max() {
@@ -31,16 +32,7 @@ impl fmt::Display for Growth {
                 number(bytes.div_ceil(1_000_000) as f64, 0)
             )?;
         }
-        let mut facts = Vec::new();
-        for (name, fact) in &self.facts {
-            match name.as_str() {
-                "date" | "commit" | "machine" => facts.push(vec![name.clone(), fact.clone()]),
-                // The settings after the version are those of the other workloads' server.
-                "PostgreSQL" => facts.push(vec![name.clone(), fact.split(';').next().unwrap_or_default().to_owned()]),
-                _ => {}
-            }
-        }
-        table(f, &["environment", "details"], facts.into_iter())
+        Ok(())
     }
 }
 

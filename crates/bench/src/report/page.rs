@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 
+use super::database::Load;
 use super::spread::Spread;
 use super::summary::Summary;
 use super::{Contest, Metric, Report};
@@ -24,7 +25,7 @@ const RATIO: (&str, &str) = (
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Page {
     Benchmarks,
-    /// What walpost costs PostgreSQL.
+    /// The guide for the database's administrator, which has one table of what a running relay costs PostgreSQL.
     Database,
     /// The full tables, which the manual only summarizes.
     Results,
@@ -63,13 +64,15 @@ impl Page {
             Self::Results => vec![
                 ("results", report.to_string()),
                 ("polling results", polling_results(report)),
-                ("other results", other_results(report)?),
-            ],
-            Self::Database => vec![
                 ("database results", or_command(report.database.as_ref(), "--only database")),
                 ("soak results", or_command(report.soak.as_ref(), "--only soak")),
                 ("growth results", or_command(report.growth.as_ref(), "--only growth")),
+                ("other results", other_results(report)?),
             ],
+            Self::Database => {
+                let load = report.database.as_ref().map(Load);
+                vec![("load", or_command(load.as_ref(), "--only database"))]
+            }
         };
         let mut text = text.to_owned();
         for (section, results) in sections {
@@ -223,6 +226,16 @@ impl fmt::Display for Contest {
     }
 }
 
+/// Writes the command, the versions and the machine of a run that is published separately from the main one.
+pub(super) fn origin(f: &mut fmt::Formatter<'_>, command: &str, facts: &[(String, String)]) -> fmt::Result {
+    let fact = |wanted: &str| facts.iter().find(|(name, _)| name == wanted).map_or("", |(_, fact)| fact.as_str());
+    // Both facts start with the version, and go on to libraries and settings.
+    let walpost = fact("walpost").split(',').next().unwrap_or_default();
+    let postgres = fact("PostgreSQL").split([' ', ';']).next().unwrap_or_default();
+    writeln!(f, "Measured with `{command}`, using {walpost} and PostgreSQL {postgres}.")?;
+    writeln!(f, "The machine: {}.\n", fact("machine"))
+}
+
 /// Formats a table cell, which is empty if nothing was measured.
 pub(super) fn cell(spread: Option<Spread>, decimals: usize) -> String {
     spread.map(|spread| spread.show(decimals)).unwrap_or_default()
@@ -249,7 +262,8 @@ mod tests {
     fn replaces_results_and_keeps_prose() {
         for (page, command) in [
             (Page::Benchmarks, "--only cluster --peers"),
-            (Page::Database, "--only soak"),
+            (Page::Database, "--only database"),
+            (Page::Results, "--only soak"),
             (Page::Results, "--only poll --peers"),
         ] {
             let published = std::fs::read_to_string(page.published()).unwrap();
