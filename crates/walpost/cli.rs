@@ -103,7 +103,7 @@ enum Command {
     /// Show whether events flow, and why not; exits with 10 if unhealthy
     ///
     /// Queries the database for the slot, checkpoint and publication, and queries the running relay at http.listen.
-    /// Prints its verdict, each problem, the route and what waits. Works while the relay is stopped, and changes
+    /// Prints its verdict, each problem, the outbox and what waits. Works while the relay is stopped, and changes
     /// nothing.
     Status(Status),
     /// Wait until all earlier events are out; exits with 9 on a timeout
@@ -487,8 +487,9 @@ fn perform(command: Command) -> Exit {
         Command::Contract(contract) => finish(async { contract.perform() }),
         Command::Dlq(dlq::Command::Action(dlq)) => {
             let note = dlq.note();
+            let only_failed = dlq.selects_only_failed();
             let (config, action) = dlq.into_action();
-            inspecting(&config, |settings| commands::dlq_with(settings, action, note))
+            inspecting(&config, |settings| commands::dlq_with(settings, action, note, only_failed))
         }
         Command::Dlq(dlq::Command::Erase(erase)) => {
             let (config, options) = erase.into_options();

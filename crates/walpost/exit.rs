@@ -102,7 +102,7 @@ exits! {
     OtherSystem = 33,
     /// Start refused: the checkpoint belongs to another relay, database or slot
     OtherCheckpoint = 34,
-    /// Start refused: the server is a standby
+    /// Start refused: the server is a database replica
     InRecovery = 35,
     /// Start refused: the slot has no checkpoint, and exactly-once delivery forbids duplicates
     CheckpointMissing = 36,

@@ -135,7 +135,7 @@ impl Report {
     pub(crate) fn overview(&self) -> Vec<Line> {
         let mut lines = vec![Line::new("relay", self.relay.text())];
         if let Some(route) = &self.route {
-            lines.push(Line::new("route", format!("{} -> {}", route.source(), route.destination)));
+            lines.push(Line::new("outbox", format!("{} -> {}", route.source(), route.destination)));
         }
         let delivery = self.delivery();
         if !delivery.is_empty() {
@@ -266,7 +266,7 @@ mod tests {
         let expected = [
             "status:     healthy",
             "relay:      orders, WAL mode",
-            "route:      public.outbox -> Kafka at k:9092",
+            "outbox:     public.outbox -> Kafka at k:9092",
             "delivery:   120 events/s, none waiting",
             "WAL:        33.00 KiB retained, 50.00 GiB left before the limit",
         ];

@@ -270,7 +270,7 @@ tests:
               runbook_url: docs/runbook.md#the-slot-is-lost
       - { alertname: WalpostSlotRecreated, eval_time: 62m, exp_alerts: [] }
 
-  - name: a standby does not synchronize the slot
+  - name: a database replica does not synchronize the slot
     interval: 1m
     input_series:
       - { series: 'walpost_standby_without_slot_seconds{job="orders", host="db-2:5432"}', values: 0+60x6 }
@@ -281,8 +281,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: orders, host: "db-2:5432" }
             exp_annotations:
-              summary: The standby db-2:5432 lacks the slot of orders
-              runbook_url: docs/runbook.md#a-database-standby-lacks-the-slot
+              summary: The database replica db-2:5432 lacks the slot of orders
+              runbook_url: docs/runbook.md#a-database-replica-lacks-the-slot
 
   - name: the slot retains much WAL
     interval: 1m

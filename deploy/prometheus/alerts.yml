@@ -110,7 +110,7 @@ groups:
           runbook_url: docs/runbook.md#dead-letters-appear
 
       - alert: WalpostEventsLostOrStopped
-        # The relay stays ready, for example while it defers the events of a closed route. A rolling update that adds an
+        # The relay stays ready, for example while it defers the events of a closed topic. A rolling update that adds an
         # outbox defers its events too, so the alert waits. WalpostNobodyPublishes covers an instance that is not ready.
         expr: |-
           max by (namespace, job, code) (
@@ -194,8 +194,8 @@ groups:
         expr: max by (namespace, job, host) (walpost_standby_without_slot_seconds) >= 300
         labels: { severity: warning }
         annotations:
-          summary: "The standby {{ $labels.host }} lacks the slot of {{ $labels.job }}"
-          runbook_url: docs/runbook.md#a-database-standby-lacks-the-slot
+          summary: "The database replica {{ $labels.host }} lacks the slot of {{ $labels.job }}"
+          runbook_url: docs/runbook.md#a-database-replica-lacks-the-slot
 
       - alert: WalpostRetainedWal
         # Adjust the threshold to the disk. Without max_slot_wal_keep_size, retained WAL can fill it.

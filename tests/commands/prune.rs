@@ -24,8 +24,7 @@ fn removes_only_expired_rows_that_are_proven_to_be_published() {
     rig.sql("INSERT INTO events VALUES (-1, 'parked', '', '1', '2020-01-01'), (-2, 'parked', '', NULL, '2020-01-01')");
     rig.catch_up();
     insert(&rig, "unconfirmed", 3, "30 days");
-    let preview =
-        ["10 rows to remove", "3 rows: not confirmed", "2 rows: waiting in the DLQ", "1 row: not proven", "--yes"];
+    let preview = ["10 rows to remove", "3 rows: not confirmed", "2 rows: in the DLQ", "1 row: not proven", "--yes"];
     rig.call(&["prune", "--older-than", "7d"]).assert_said(0, &preview);
     assert_eq!(keys(&rig), "before_slot expired parked unconfirmed young");
     let pruned = prune(&rig, &[]);

@@ -39,8 +39,7 @@ fn resends_only_published_rows() {
     call(&rig, "dlq erase --key erased --yes").assert_success();
     stop(relay);
     insert(&rig, "a", 1, "0");
-    let skipped =
-        ["1 row: not confirmed", "1 row: not proven", "1 row: waiting in the DLQ", "1 row: dropped", "1 row: erased"];
+    let skipped = ["1 row: not confirmed", "1 row: not proven", "1 row: in the DLQ", "1 row: dropped", "1 row: erased"];
     call(&rig, "replay --since 1h").assert_said(0, &skipped);
     assert!(replayed(&rig).is_empty());
     call(&rig, "replay --since 1h --yes").assert_said(0, &["resent 3 events"]);

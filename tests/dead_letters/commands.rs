@@ -95,6 +95,10 @@ fn filters_work_alone_and_combined() {
         (&["--reason", "failed"], &[7]),
         (&["--cause", "route,parked"], &[2, 4, 5]),
         (&["--state", "sent", "--state", "drop"], &[3, 6]),
+        (&["--state", "failed"], &[1, 4, 7]),
+        (&["--state", "failed,sent", "--limit", "2"], &[1, 3]),
+        (&["--state", "failed,waiting"], &[1, 2, 4, 5, 7]),
+        (&["--state", "failed", "--cause", "parked"], &[]),
         (&["--since", "1h"], &[4, 5, 6, 7]),
         (&["--until", &now], &[1, 2]),
         (&["--since", &now, "--until", "0s", "--key", "b"], &[4, 5]),
@@ -103,6 +107,18 @@ fn filters_work_alone_and_combined() {
     for (options, expected) in cases {
         assert_eq!(matching_ids(&fixture, options), *expected, "{options:?}");
     }
+}
+
+#[test]
+fn state_failed_selects_no_parked_or_deferred_row() {
+    let mut fixture = TableFixture::new("state_failed");
+    two_queues(&mut fixture);
+    let defer = r#"UPDATE walpost.dead_letter SET reason = '[row_deferred] the topic "orders" is closed: missing'"#;
+    fixture.database.psql(&format!("{defer} WHERE id = 4")).unwrap();
+    assert_eq!(matching_ids(&fixture, &["--state", "failed"]), [1, 6]);
+    fixture.dlq(&["drop", "--state", "failed", "--key", "b", "--yes"]).assert_said(0, &["[dlq_no_match]"]);
+    fixture.dlq(&["drop", "--state", "failed", "--yes"]).assert_said(0, &[&wording::marked(2)]);
+    assert_eq!(fixture.states(), "1 drop, 2 waiting, 3 waiting, 4 waiting, 5 waiting, 6 drop");
 }
 
 #[test]

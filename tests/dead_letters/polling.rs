@@ -27,6 +27,9 @@ fn dead_row_blocks_only_its_key_until_it_is_replayed_or_dropped() {
     assert!(!format!("{dead:?}{}", relay.log()).contains("secret"));
     eventually("the metric", || metric(&relay, "walpost_dead_letters_open", &[]) == Some(197.0));
     rig.call(&["dlq", "list"]).assert_said(0, &["[headers_invalid]", "first 100 of 197"]);
+    assert_eq!(rig.call(&["dlq", "list", "--state", "failed", "--json"]).output.lines().count(), 2);
+    rig.call(&["dlq", "drop", "--state", "failed"]).assert_said(0, &["would delete 2 rows"]);
+    rig.call(&["dlq", "drop", "--state", "failed", "7", "--yes"]).assert_said(0, &["[dlq_no_match]"]);
     let listed = rig.call(&["dlq", "list", "--cause", "row", "--key", "k2", "--json"]).output;
     let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
     assert_eq!((&listed["id"], &listed["state"], &listed["route"]), (&8.into(), &"waiting".into(), &"order".into()));

@@ -362,6 +362,8 @@ fn commands_print_the_same_for_topic_and_table() {
         &["list", "--topic", "orders", "--reason", "TOO large", "--json"],
         &["list", "--reason", "earlier entry"],
         &["list", "--state", "sent"],
+        &["list", "--state", "failed"],
+        &["drop", "--state", "failed", "--cause", "parked"],
         &["list", "--since", "1h", "--json"],
         &["list", "--until", "1h"],
         &["list", "--since", "2020-01-01T00:00:00Z", "--until", "0s", "--key", "b"],

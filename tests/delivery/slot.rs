@@ -206,7 +206,7 @@ fn refuses_standby_and_resumes_after_promotion() {
     std::fs::write(standby.data().join("standby.signal"), "").unwrap();
     standby.start_again().unwrap();
     rig.connect_to_port(standby.endpoint().port());
-    assert_refused(&rig, 35, &["standby", "at the primary"]);
+    assert_refused(&rig, 35, &["database replica", "at the primary"]);
     let name = rig.database.name();
     let on_standby = |query: &str| standby.endpoint().value(name, query).unwrap();
     assert_eq!(on_standby("SELECT pg_promote()"), "t");

@@ -32,7 +32,7 @@ fn keeps_the_rows_that_a_second_relay_has_not_published() {
     use_relay(&mut rig, "");
     rig.configure(|config| config.outbox("public.events", &[("route.topic.replacement", &topic)]));
     rig.catch_up();
-    prune_published(&rig).assert_said(0, &["removed 1 row", "1 row: waiting in the DLQ", "1 row: the relay … _b"]);
+    prune_published(&rig).assert_said(0, &["removed 1 row", "1 row: in the DLQ", "1 row: the relay … _b"]);
     assert_eq!(keys(&rig), "dead_letter waiting");
 }
 

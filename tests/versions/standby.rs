@@ -164,7 +164,7 @@ fn status_without_the_endpoint_fails_while_the_stream_waits_for_a_standby() {
     let (_postgres, rig) = lagging("unseen_wait");
     let _relay = rig.start_streaming();
     rig.insert("key", 0, 1);
-    let stalled = "[standby_lagging] … has no standby connected … [delivery_stalled]";
+    let stalled = "[standby_lagging] … has no database replica connected … [delivery_stalled]";
     eventually("a failing status", || {
         let status = rig.call(&["status"]);
         status.code() == Some(10) && status.output.says(stalled)

@@ -229,7 +229,7 @@ impl Reason {
             Self::Scheduled => "scheduled for a later time",
             Self::Retrying => "retrying after a failed attempt",
             Self::Settled => "acknowledged by the destination",
-            Self::Failed => "waiting in the DLQ",
+            Self::Failed => "in the DLQ",
             Self::BehindFailedRow => "parked behind an earlier row with the same key",
             Self::Deferred => "deferred in the DLQ",
             Self::Dropped => "dropped by an operator",

@@ -60,8 +60,8 @@ pub enum Error {
     },
     /// The entries are written, but a failover would lose them.
     #[error(
-        "[standby_lagging] a standby in synchronized_standby_slots has not received the dead letters yet; restore \
-         the standby, or remove its slot from that setting"
+        "[standby_lagging] a database replica in synchronized_standby_slots has not received the dead letters yet; \
+         restore the database replica, or remove its slot from that setting"
     )]
     StandbyLags,
     /// The DLQ table does not exist.

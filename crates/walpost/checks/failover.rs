@@ -88,7 +88,10 @@ pub(super) async fn standby_slots(context: &Context) -> Checked {
     let mut findings = Vec::new();
     for AbsentStandby { slot, has_slot } in standby::absent_standbys(context.sql().await?, MAX_STANDBY_RESTART).await? {
         let (state, remedy) = match has_slot {
-            true => ("has no standby connected", "restore that standby, or remove the slot from the setting"),
+            true => (
+                "has no database replica connected",
+                "restore that database replica, or remove the slot from the setting",
+            ),
             false => ("does not exist", "create that physical slot, or remove it from the setting"),
         };
         let message = format!("the slot \"{slot}\" {state}, so PostgreSQL sends the relay nothing");
@@ -127,7 +130,9 @@ async fn try_forecast(context: &Context) -> Checked {
     }
     if outcomes.is_empty() {
         let outcome = match source.is_for_standbys() {
-            true => unknown("source.url lists no standby; list them all, so that walpost can look for the slot there"),
+            true => unknown(
+                "source.url lists no database replica; list them all, so that walpost can look for the slot there",
+            ),
             false => without_slot(context, primary.tracks_commits).await?,
         };
         return Ok(vec![Finding::of(Severity::Note, "failover", outcome)]);
@@ -153,7 +158,7 @@ pub(crate) async fn standbys(context: &Context) -> Result<Vec<(String, Result<Se
         };
         let found = match read.await {
             Ok(server) if server.system != primary.system => Err("it belongs to another cluster".to_owned()),
-            Ok(server) if !server.is_standby => Err("it is not a standby".to_owned()),
+            Ok(server) if !server.is_standby => Err("it is not a database replica".to_owned()),
             Ok(server) => Ok(server),
             // Its hint could be to start a former primary.
             Err(error) => Err(without_code_and_hint(&chain(&error))),
@@ -181,7 +186,7 @@ async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Resu
         }
         SlotCopy::Pending => "its copy of the slot becomes ready once the relay has published some events",
         SlotCopy::None if context.configured.source().is_for_standbys() => {
-            "check sync_replication_slots and the log of that standby, as in `walpost man --read failover`"
+            "check sync_replication_slots and the log of that database replica, as in `walpost man --read failover`"
         }
         SlotCopy::None => SEE_MANUAL,
     };

@@ -22,7 +22,7 @@ const MAX_AGE: Duration = Duration::from_secs(365_250 * 24 * 3600);
 const LIST_EXAMPLES: &str = "\
 Examples:
   walpost dlq list                                   open dead letters
-  walpost dlq list --cause row,route --since 24h     rows that failed in the last day, without parked rows
+  walpost dlq list --state failed --since 24h        rows that failed in the last day, without parked rows
   walpost dlq list --key order-7 --json              the dead letters of one key, as JSON lines";
 
 const REPLAY_EXAMPLES: &str = "\
@@ -33,8 +33,11 @@ Examples:
 
 /// Adds the command's default to the help of `--state`.
 fn state_help(default: &str) -> impl FnOnce(Arg) -> Arg {
-    let help = format!("Filter by state [default: {default}]");
-    let long_help = format!("Filter by state; waiting covers failed, parked and deferred events [default: {default}]");
+    let help = format!("In this state [default: {default}]");
+    let long_help = format!(
+        "Filter by state; failed selects the events that need a decision, and waiting, the stored state, also the \
+         parked and deferred ones [default: {default}]"
+    );
     move |state| state.help(help).long_help(long_help)
 }
 
@@ -63,7 +66,7 @@ pub(super) enum Command {
     /// Delete all dead letters of one key, with their payloads
     ///
     /// Covers sent and dropped dead letters too. Open ones are dropped first, so they are never published; that needs a
-    /// running relay. Exits with 12 if any remain. In poll mode, it deletes the key's dead, retrying and parked rows.
+    /// running relay. Exits with 12 if any remain. In poll mode, it deletes the key's failed, retrying and parked rows.
     /// Without --yes, the command only shows a preview. See `walpost man --read personal-data`.
     #[command(after_long_help = "Example:\n  walpost dlq erase --key customer-1017 --yes")]
     Erase(erase::Erase),
@@ -176,12 +179,12 @@ struct FilterArgs {
     /// Filter by text in the reason
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_substring)]
     reason: Option<String>,
-    /// Filter by cause
+    /// Filter by cause; route stands for a closed topic
     #[arg(long, value_delimiter = ',', ignore_case = true)]
     cause: Vec<ColumnValue<CauseKind>>,
     /// Filter by state
     #[arg(long, value_delimiter = ',', ignore_case = true)]
-    state: Vec<ColumnValue<State>>,
+    state: Vec<StateArg>,
     /// Dead-lettered since this time (2026-01-31T12:00:00Z), date or age (30m, 7d)
     #[arg(long, value_name = "TIME")]
     since: Option<Time>,
@@ -201,6 +204,16 @@ impl Dlq {
             }
             Self::List(_) | Self::Show(_) => None,
         }
+    }
+
+    /// Whether `--state` has `failed` without `waiting`, which would include it.
+    pub(super) fn selects_only_failed(&self) -> bool {
+        let filters = match self {
+            Self::List(list) => &list.filters,
+            Self::Replay(Replay { marking, .. }) | Self::Drop(marking) | Self::Unmark(marking) => &marking.filters,
+            Self::Show(_) => return false,
+        };
+        filters.state.contains(&StateArg::Failed) && !filters.state.contains(&StateArg::Stored(State::Waiting))
     }
 
     /// Returns the configuration file and the action to perform.
@@ -264,7 +277,7 @@ impl FilterArgs {
     }
 
     fn filter(self, states: &[State]) -> Filter {
-        let typed: Vec<State> = self.state.into_iter().map(|word| word.0).collect();
+        let typed: Vec<State> = self.state.into_iter().map(StateArg::stored).collect();
         Filter {
             ids: self.id,
             outbox: self.outbox.map(|outbox| outbox.0),
@@ -280,26 +293,48 @@ impl FilterArgs {
     }
 }
 
-/// Lets clap parse a value of the dead-letter table's `state` or `cause` column.
-#[derive(Debug, Clone, Copy)]
-struct ColumnValue<T>(T);
+/// A value of `--state`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum StateArg {
+    /// The rows that `dlq list` shows as `failed`. They share their stored state with parked and deferred rows.
+    Failed,
+    /// A value of the dead-letter table's `state` column.
+    Stored(State),
+}
 
-impl ValueEnum for ColumnValue<State> {
+impl StateArg {
+    fn stored(self) -> State {
+        match self {
+            Self::Failed => State::Waiting,
+            Self::Stored(state) => state,
+        }
+    }
+}
+
+impl ValueEnum for StateArg {
     fn value_variants<'a>() -> &'a [Self] {
-        const ALL: [ColumnValue<State>; State::ALL.len()] = [
-            ColumnValue(State::Waiting),
-            ColumnValue(State::Replay),
-            ColumnValue(State::Drop),
-            ColumnValue(State::Sent),
-            ColumnValue(State::Dropped),
-        ];
-        &ALL
+        &[
+            Self::Failed,
+            Self::Stored(State::Waiting),
+            Self::Stored(State::Replay),
+            Self::Stored(State::Drop),
+            Self::Stored(State::Sent),
+            Self::Stored(State::Dropped),
+        ]
     }
 
     fn to_possible_value(&self) -> Option<clap::builder::PossibleValue> {
-        Some(clap::builder::PossibleValue::new(self.0.word()))
+        let word = match self {
+            Self::Failed => "failed",
+            Self::Stored(state) => state.word(),
+        };
+        Some(clap::builder::PossibleValue::new(word))
     }
 }
+
+/// Lets clap parse a value of the dead-letter table's `cause` column.
+#[derive(Debug, Clone, Copy)]
+struct ColumnValue<T>(T);
 
 impl ValueEnum for ColumnValue<CauseKind> {
     fn value_variants<'a>() -> &'a [Self] {
@@ -395,8 +430,7 @@ mod tests {
 
     #[test]
     fn accepts_every_state_and_cause() {
-        let states: Vec<_> = ColumnValue::<State>::value_variants().iter().map(|word| word.0).collect();
-        assert_eq!(states, State::ALL);
+        assert!(State::ALL.iter().all(|state| StateArg::value_variants().contains(&StateArg::Stored(*state))));
         let causes: Vec<_> = ColumnValue::<CauseKind>::value_variants().iter().map(|word| word.0).collect();
         assert_eq!(causes, CauseKind::ALL);
     }

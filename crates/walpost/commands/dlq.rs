@@ -18,9 +18,10 @@ use std::io::IsTerminal as _;
 pub(super) use json::line as json_line;
 pub(super) use show::text_or_hex;
 pub(super) use table::{age, printable, printable_line};
-use walpost_core::dlq::admin::{Affected, Filter, Mark, Selection, State, TimeBound, Unreadable};
+use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, State, TimeBound, Unreadable};
 use walpost_core::dlq::{DeadLetter, deferral};
 use walpost_core::problem::hint::Hint;
+use walpost_core::rows::Name;
 use walpost_postgres::dlq::RowReader;
 
 use super::Outcome;
@@ -31,6 +32,7 @@ use crate::exit::{CommandError, Exit};
 use crate::hint::command;
 use crate::operations::history::{Audit, operator_name};
 use crate::operations::reconfiguring::added_outboxes;
+use crate::operations::rows::dead_letters::name_of;
 use crate::operations::setting_up::polled::Polled;
 use crate::{output, progress};
 
@@ -39,6 +41,9 @@ const PREVIEW_KEYS: usize = 20;
 
 /// The number of dead letters that `dlq list` reads at a time.
 const PAGE: u32 = 1000;
+
+/// An ID that no dead letter has.
+const UNUSED_ID: i64 = -1;
 
 /// Warns that a correction can reorder events, because later rows were parked by the row's former route and key.
 const CHANGED_ORDER: &str = "[dlq_changed_order] if you have changed a row's route or key, it can arrive after later \
@@ -98,26 +103,30 @@ pub struct Marking {
 /// # Errors
 /// The database or the brokers are unreachable or reject the request, or the arguments are invalid.
 pub async fn dlq(settings: Settings, action: Dlq) -> Outcome {
-    dlq_with(settings, action, None).await
+    dlq_with(settings, action, None, false).await
 }
 
-/// Like [`dlq`], with a note for the audit trail.
-pub(crate) async fn dlq_with(settings: Settings, action: Dlq, note: Option<String>) -> Outcome {
-    let keys = if let Dlq::Mark(marking) = &action { marking.filter.key.as_slice() } else { &[] };
-    let audit = Audit::new(&settings, note.as_deref(), keys);
+/// Like [`dlq`], with a note for the audit trail. With `only_failed`, the filter's [`State::Waiting`] stands for
+/// `--state failed`, and so matches no parked or deferred row.
+pub(crate) async fn dlq_with(settings: Settings, mut action: Dlq, note: Option<String>, only_failed: bool) -> Outcome {
+    let key = if let Dlq::Mark(marking) = &action { marking.filter.key.clone() } else { None };
+    let audit = Audit::new(&settings, note.as_deref(), key.as_slice());
     match &action {
         Dlq::List { filter, .. } => reject_empty_time_range(filter)?,
         Dlq::Mark(marking) => validate_marking(marking).and_then(|()| reject_empty_time_range(&marking.filter))?,
         Dlq::Show { .. } => {}
     }
     if let Some(polled) = Polled::of(&settings) {
-        poll::dlq(polled, action, &audit).await?;
+        poll::dlq(polled, action, only_failed, &audit).await?;
         return Ok(Exit::Success);
     }
     let mut admin = AnyDlqAdmin::open(&settings).await?;
     admin.warnings().iter().for_each(|warning| complain!("{}", printable(warning)));
     if let Dlq::Mark(Marking { filter, .. }) = &action {
         reject_missing_ids(&admin, &filter.ids).await?;
+    }
+    if only_failed && let Dlq::List { filter, .. } | Dlq::Mark(Marking { filter, .. }) = &mut action {
+        narrow_to_failed(&admin, filter).await?;
     }
     match action {
         Dlq::List { filter, is_json } => list(&admin, &filter, is_json).await,
@@ -127,6 +136,21 @@ pub(crate) async fn dlq_with(settings: Settings, action: Dlq, note: Option<Strin
         }
         Dlq::Mark(marking) => mark(&mut admin, marking, settings.dead_letter().policy().is_parking(), &audit).await,
     }
+}
+
+/// Leaves the unmarked parked and deferred rows out of a filter. The stores give those the same state as a failed row,
+/// and a deferred row also the same cause, so the filter has to list the IDs of the others.
+async fn narrow_to_failed(admin: &AnyDlqAdmin, filter: &mut Filter) -> Result<(), CommandError> {
+    let mut ids = Vec::new();
+    let keep = |entry: Listed| {
+        if entry.state != State::Waiting.word() || name_of(&entry) == Name::Failed {
+            ids.push(entry.id);
+        }
+    };
+    admin.visit(filter, keep).await?;
+    // An empty list would match every dead letter.
+    filter.ids = if ids.is_empty() { vec![UNUSED_ID] } else { ids };
+    Ok(())
 }
 
 /// Fails if any of `ids` does not exist in any state, so that a command with a mistyped ID marks nothing.
@@ -418,8 +442,8 @@ fn describe_result(mark: Mark, count: i64) -> Hint {
         ))
         .walpost("dlq list --state drop"),
         Mark::Nothing => Hint::new(format!(
-            "{entries} unmarked\nthey and the events parked behind them wait until you mark them again; to see any \
-             that the relay had already sent or dropped, run: "
+            "{entries} unmarked\nthey and the events parked behind them stay in the DLQ until you mark them again; to \
+             see any that the relay had already sent or dropped, run: "
         ))
         .walpost("dlq list --state sent,dropped"),
     }
@@ -459,7 +483,7 @@ async fn hints(
     }
     if let Some(affected) = first(|affected| affected.staying > 0).filter(|_| mark == Mark::Drop) {
         let text = format!(
-            "[dlq_parked_remain] {} will keep waiting behind a dead letter that failed or was unmarked; to list them, \
+            "[dlq_parked_remain] {} will stay parked behind a dead letter that failed or was unmarked; to list them, \
              run: ",
             counted(count(|affected| affected.staying))
         );

@@ -213,10 +213,10 @@ section! {
         /// Whether `walpost run` creates a missing publication, slot and walpost's own tables, as `walpost init` does.
         /// If `false`, `run` creates nothing and reports what is missing. Enable it to skip the separate `init` step.
         create: bool = false, "true" | "false";
-        /// Whether the slot is a failover slot, which PostgreSQL 17 and later synchronizes to standbys. Enable it so
-        /// that the relay can resume after a failover. `walpost init` sets the slot's failover flag, even on an
-        /// existing slot. The standbys must synchronize slots (`sync_replication_slots`), and the primary must wait for
-        /// them (`synchronized_standby_slots`).
+        /// Whether the slot is a failover slot, which PostgreSQL 17 and later synchronizes to database replicas.
+        /// Enable it so that the relay can resume after a failover. `walpost init` sets the slot's failover flag, even
+        /// on an existing slot. The database replicas must synchronize slots (`sync_replication_slots`), and the
+        /// primary must wait for them (`synchronized_standby_slots`).
         failover: bool = false, "true" | "false";
         /// What the relay does when its slot is missing or invalid, as after a failover. `stop` exits. `fill` recreates
         /// the slot, publishes the gap from the outbox tables, and goes on streaming. With it, you state that only

@@ -104,10 +104,11 @@ impl Events {
             (self.dlq.deferred, Name::Deferred),
             (self.dlq.replaying, Name::Replaying),
             (self.retrying, Name::Retrying),
-            (self.parked(), Name::Parked),
+            // Those behind a failed event do not go out by themselves, so `failure_lines` counts them.
+            (self.behind_retries, Name::Parked),
         ];
         kinds.retain(|(count, _)| *count > 0);
-        let none = if self.dlq.failed > 0 { "no others" } else { "none" };
+        let none = if self.need_decision() { "no others" } else { "none" };
         let names = match kinds.as_slice() {
             [] if self.pending? == 0 => return Some(format!("{none} waiting")),
             [] => return Some(format!("{none} waiting for more than a second")),
@@ -132,7 +133,7 @@ impl Events {
         };
         let hint = Hint::new("to see the events, run: ").walpost("dlq list");
         if self.parked() == 0 {
-            let message = format!("later events with the same key would wait behind {blockers}");
+            let message = format!("later events with the same key would be parked behind {blockers}");
             return Finding::warning(codes::POLL_KEYS_BLOCKED, subject, message, hint);
         }
         let parked = format!("{} {}", events_are(self.parked()), Name::Parked);
@@ -198,7 +199,7 @@ mod tests {
             (Events { dlq: DlqCounts { deferred: 1, ..none }, ..Events::default() }, "1 event waiting (deferred)"),
             (Events { retrying: 1, behind_retries: 2, ..known }, "3 events waiting (1 retrying, 2 parked)"),
             (Events { dlq: DlqCounts { failed: 1, ..none }, ..known }, "no others waiting"),
-            (Events { dlq: DlqCounts { failed: 1, parked: 2, ..none }, ..known }, "2 events waiting (parked)"),
+            (Events { dlq: DlqCounts { failed: 1, parked: 2, ..none }, ..known }, "no others waiting"),
         ] {
             assert_eq!(events.text(), expected);
         }

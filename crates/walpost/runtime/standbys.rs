@@ -42,7 +42,9 @@ impl Standbys {
             "set sync_replication_slots there, and drop any older slot of that name; see `walpost man --read failover`";
         let overdue = self.times(now).into_iter().filter(|(_, time)| *time >= GRACE_PERIOD);
         overdue
-            .map(|(host, _)| Finding::warning(codes::STANDBY_LACKS_SLOT, format!("standby {host}"), message, remedy))
+            .map(|(host, _)| {
+                Finding::warning(codes::STANDBY_LACKS_SLOT, format!("database replica {host}"), message, remedy)
+            })
             .collect()
     }
 }
@@ -74,7 +76,12 @@ impl IdleSlots {
                     "it has an old slot of the relay that nothing advances, so it retains WAL until its disk is full";
                 let remedy = Hint::new("on that server, run: ")
                     .sql(format!("SELECT pg_drop_replication_slot('{slot}') WHERE pg_is_in_recovery()"));
-                findings.push(Finding::warning(codes::STANDBY_RETAINS_WAL, format!("standby {host}"), message, remedy));
+                findings.push(Finding::warning(
+                    codes::STANDBY_RETAINS_WAL,
+                    format!("database replica {host}"),
+                    message,
+                    remedy,
+                ));
             }
         }
         findings

@@ -60,7 +60,7 @@ pub(crate) fn rejected(Failure { class, reason }: &Failure, attempt: &Attempt) {
 
 /// A closed route is no fault of the record.
 fn refusal(class: Class) -> &'static str {
-    if class == Class::Route { "the route of a record is closed" } else { "the sink rejected a record" }
+    if class == Class::Route { "the topic of a record is closed" } else { "the sink rejected a record" }
 }
 
 /// Returns whether a limit on those lines starts again. A reset also does that, but a sink that isolates keys has none.
@@ -102,7 +102,7 @@ pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32, follo
     };
     let (code, outcome) = match &entry.cause {
         _ if deferral::is_deferred(reason) => {
-            (codes::ROW_DEFERRED, "deferred an event, which goes out once its route opens")
+            (codes::ROW_DEFERRED, "deferred an event, which goes out once its topic opens")
         }
         Cause::Parked => (codes::ROW_DEAD_LETTERED, "parked an event behind an earlier one"),
         Cause::Row(_) | Cause::Route(_) => (codes::ROW_DEAD_LETTERED, "an event has failed, and is in the DLQ"),

@@ -105,7 +105,7 @@ fn a_replay_that_does_not_move_is_not_idle() {
     shop.call("wait").assert_said(5, &[]);
     receiver.fail_keys(&[("bad", Reply::Status(503))]);
     shop.call("dlq replay --all --yes").assert_success();
-    shop.call("status").assert_said(0, &["delivery: … unknown … waiting to be replayed"]);
+    shop.call("status").assert_said(0, &["delivery: … unknown … marked to be replayed"]);
 }
 
 #[test]

@@ -141,7 +141,7 @@ fn dlq_list_says_when_a_parked_event_needs_a_replay_of_its_own() {
     receiver.fail_keys(&[("1", Reply::Status(422))]);
     shop.write(2, "1");
     shop.call("run --drain");
-    shop.call("dlq list").assert_said(0, &["failed … row", "parked … waits for an earlier entry"]);
+    shop.call("dlq list").assert_said(0, &["failed … row", "parked … behind an earlier entry"]);
 
     shop.rig.sql("UPDATE walpost.dead_letter SET state = 'dropped', ended_at = now() WHERE cause = 'row'");
     shop.call("dlq list").assert_said(0, &["parked … walpost dlq replay --id 2"]);

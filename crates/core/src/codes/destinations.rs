@@ -33,5 +33,5 @@ section! {
     DESTINATION_RELOADED = "destination_reloaded": "A secret or TLS file of the sink has changed, and is now in use.";
     DESTINATION_RELOAD_FAILED = "destination_reload_failed" (Lasting):
         "A changed secret file of the sink is unusable. Correct it; the old values stay in use.";
-    RECORD_NOT_SENT = "record_not_sent": "The record was waiting behind one that failed, and is queued again.";
+    RECORD_NOT_SENT = "record_not_sent": "The record was behind one that was not delivered, and is queued again.";
 }

@@ -7,19 +7,19 @@ section! {
     DEAD_LETTERS_SECTION: "Dead letters",
     "The relay retries failed DLQ operations; run `walpost check` if they persist. For a single dead letter, run \
      `walpost dlq show ID`. If the relay exits with code 11, see [blocked \
-     starts](dead-letters.md#when-dead-letters-block-a-start).";
+     starts](dlq-details.md#when-dead-letters-block-a-start).";
 
     ROW_DEFERRED = "row_deferred" (Passing):
-        "The row waits in the DLQ, and is sent automatically once its route opens.";
+        "The row waits in the DLQ, and is sent automatically once its topic opens.";
     ROWS_DEFERRED = "rows_deferred" (Lasting):
-        "Events are [deferred](dead-letters.md#closed-routes). Open their route, or deploy the file with their outbox.";
+        "Events are [deferred](dead-letters.md#closed-topics). Open their topic, or deploy the file with their outbox.";
     DLQ_FLOOD_LIMIT = "dlq_flood_limit": "The DLQ has reached `dead_letter.flood_limit`. Replay or drop dead letters.",
         Advice::cause(Severity::Error, "The DLQ is full", "dead-letters-appear",
             "Replay or drop dead letters, or raise `dead_letter.flood_limit` or `dead_letter.parked_bytes` and \
              restart.");
     DLQ_PARKED = "dlq_parked": "A row is parked behind a dead letter of the same key.";
     DLQ_PARKED_LIMIT = "dlq_parked_limit":
-        "Parked and deferred rows have reached `dead_letter.parked_bytes` or the limit on keys. Open their routes, or \
+        "Parked and deferred rows have reached `dead_letter.parked_bytes` or the limit on keys. Open their topics, or \
          replay or drop dead letters.",
         Advice::cause(Severity::Error, "The DLQ is full", "dead-letters-appear",
             "Replay or drop dead letters, or raise `dead_letter.flood_limit` or `dead_letter.parked_bytes` and \
@@ -103,9 +103,9 @@ section! {
     DLQ_UNCHANGED = "dlq_unchanged": "The selected dead letters are already in the requested state.";
     DLQ_TIME_RANGE_EMPTY = "dlq_time_range_empty": "`--until` is not after `--since`.";
     DLQ_UNMARKED_IN_FRONT = "dlq_unmarked_in_front":
-        "The selection waits for earlier dead letters of its key. Replay or drop those.";
+        "Earlier dead letters of its key block the selection. Replay or drop those.";
     DLQ_CHANGED_ORDER = "dlq_changed_order":
         "A row with a corrected route or key can arrive after later events with that route and key.";
     DLQ_PARKED_FOLLOW = "dlq_parked_follow": "Parked rows will be sent once the selection is dropped.";
-    DLQ_PARKED_REMAIN = "dlq_parked_remain": "Other dead letters of the key will still wait.";
+    DLQ_PARKED_REMAIN = "dlq_parked_remain": "Other dead letters of the key will stay in the DLQ.";
 }

@@ -8,7 +8,7 @@ section! {
     INBOX_INPUT_INVALID = "inbox_input_invalid":
         "A header or an argument is missing or malformed. Fix the one that the message names.";
     INBOX_SEQUENCE_GAP = "inbox_sequence_gap":
-        "Earlier events of the aggregate are missing. Process them first, or accept the gap.";
+        "Earlier events of the aggregate are missing. Process them first, or accept the missing numbers.";
     INBOX_VERSION_UNKNOWN = "inbox_version_unknown":
         "The consumer does not know the event's schema version. Upgrade it, or skip such events.";
     INBOX_CONFLICT = "inbox_conflict": "A serialization failure or a deadlock occurred. Retry the transaction.";

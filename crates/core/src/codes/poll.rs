@@ -47,7 +47,7 @@ section! {
     POLL_ROWS_RETRYING = "poll_rows_retrying" (Lasting):
         "Rows wait for their topic, or it has reached `dead_letter.flood_limit`. Run `walpost dlq list`.";
     POLL_KEYS_BLOCKED = "poll_keys_blocked": "Failed rows hold up the later events of their keys. Replay or drop them.";
-    POLL_NEWEST_ROWS_DEAD = "poll_newest_rows_dead" (Lasting): "All recent rows are dead. Run `walpost dlq list`.";
+    POLL_NEWEST_ROWS_DEAD = "poll_newest_rows_dead" (Lasting): "All recent rows have failed. Run `walpost dlq list`.";
     POLL_ID_NOT_UNIQUE = "poll_id_not_unique" (Lasting):
         "No constraint keeps the ID unique across partitions. Fill it from one sequence.";
     POLL_MARK_SKIPPED = "poll_mark_skipped":

@@ -29,11 +29,11 @@ section! {
     UNKNOWN_MESSAGE_SKIPPED = "unknown_message_skipped" (Passing): "An unknown pgoutput message was skipped.";
     WALSENDER_BUSY = "walsender_busy": "The walsender is silent because it is decoding. Wait.";
     WAL_NOT_SENT = "wal_not_sent" (Lasting):
-        "The server has newer WAL but does not send it. Look for a large transaction or a lagging standby.",
+        "The server has newer WAL but does not send it. Look for a large transaction or a lagging database replica.",
         Advice::reason(Severity::Error, "PostgreSQL is not sending WAL", "events-are-late",
-            "Wait if PostgreSQL is decoding a large transaction. If a standby in `synchronized_standby_slots` lags, \
-             restore it or remove it from that setting.");
-    WAITING_FOR_STANDBY = "waiting_for_standby": "A commit waits for a synchronous standby. Connect one.";
+            "Wait if PostgreSQL is decoding a large transaction. If a database replica in \
+             `synchronized_standby_slots` lags, restore it or remove it from that setting.");
+    WAITING_FOR_STANDBY = "waiting_for_standby": "A commit waits for a synchronous database replica. Connect one.";
     CONNECTION_LIMIT_LOW = "connection_limit_low" (Lasting):
         "The `CONNECTION LIMIT` of the role or the database is too low for an instance. Raise it.";
     WAITING_FOR_LOCK = "waiting_for_lock" (Passing): "A statement waits for another session's lock. End that session.",
@@ -93,10 +93,10 @@ section! {
 
 section! {
     SERVER_SETTINGS_AND_PRIVILEGES_SECTION: "Server settings and privileges",
-    "Run `walpost check`, and apply the setting or grant that it suggests. See [deploy.md](deploy.md).";
+    "Run `walpost check`, and apply the setting or grant that it suggests. See [Privileges](database.md#privileges).";
 
     POSTGRES_TOO_OLD = "postgres_too_old" (Lasting): "The server is older than PostgreSQL 14.";
-    SERVER_IS_STANDBY = "server_is_standby" (Lasting): "The server is a standby. Connect to the primary.";
+    SERVER_IS_STANDBY = "server_is_standby" (Lasting): "The server is a database replica. Connect to the primary.";
     POOLER_DETECTED = "pooler_detected" (Lasting):
         "`source.url` points at a [connection pooler](connecting.md#pgbouncer). Connect directly, or use poll mode.";
     WAL_LEVEL_NOT_LOGICAL = "wal_level_not_logical" (Lasting):
@@ -114,9 +114,9 @@ section! {
     SYNCHRONOUS_COMMIT_OFF = "synchronous_commit_off" (Lasting):
         "`synchronous_commit` is off, so a crash can lose commits.";
     SYNCHRONOUS_STANDBY_MATCH = "synchronous_standby_match" (Lasting):
-        "`synchronous_standby_names` matches the relay. Name your standbys.";
+        "`synchronous_standby_names` matches the relay. Name your database replicas.";
     SYNCHRONOUS_STANDBY = "synchronous_standby" (Passing):
-        "The relay paused because it was chosen as a synchronous standby. Name your standbys.";
+        "The relay paused because it was chosen as a synchronous database replica. Name your database replicas.";
     ENCODING_SQL_ASCII = "encoding_sql_ascii" (Lasting):
         "The database does not validate text, and invalid UTF-8 stops the stream.";
     ENCODING_CONVERTED = "encoding_converted": "Text is converted to UTF-8, and unconvertible bytes stop the stream.";
@@ -133,12 +133,13 @@ section! {
     STANDBYS_NOT_SYNCHRONIZED = "standbys_not_synchronized" (Lasting):
         "`synchronized_standby_slots` is empty, so a failover can lose published rows.";
     STANDBY_LAGGING = "standby_lagging" (Lasting):
-        "A standby in `synchronized_standby_slots` lags. Restore or remove it.",
-        Advice::cause(Severity::Error, "A standby lags", "delivery-is-held",
-            "Restore the standby, or remove it from `synchronized_standby_slots`.");
+        "A database replica in `synchronized_standby_slots` lags. Restore or remove it.",
+        Advice::cause(Severity::Error, "A database replica lags", "delivery-is-held",
+            "Restore the database replica, or remove it from `synchronized_standby_slots`.");
     GRANT_NEEDS_OWNER = "grant_needs_owner": "Only the owner of a table, a schema or the database can grant privileges on it.";
     FOREIGN_CODE = "foreign_code" (Lasting):
-        "Another role's [trigger or rule](database.md#who-owns-what) would run as an administrator. Use another role.";
+        "Another role's [trigger or rule](database-details.md#who-owns-what) would run as an administrator. Use \
+         another role.";
     OWNER_LACKS_ACCESS = "owner_lacks_access": "The application's owner cannot dump the new tables. Run the printed SQL.";
     BACKUP_LACKS_ACCESS = "backup_lacks_access" (Lasting):
         "A role that seems to make [backups](migrations.md#back-up-the-database) cannot read the relay's tables. Run \

@@ -45,7 +45,7 @@ section! {
         "`source.failover` is set, and the slot is not a failover slot. Stop the relay and run `walpost init`.";
     SLOT_NOT_ON_STANDBYS = "slot_not_on_standbys": "The slot will be missing after a failover. Set `source.failover`.";
     STANDBY_LACKS_SLOT = "standby_lacks_slot" (Lasting):
-        "A standby has had no synchronized copy of the slot for five minutes. See [failover.md](failover.md).";
+        "A database replica has had no synchronized copy of the slot for five minutes. See [failover.md](failover.md).";
     STANDBY_RETAINS_WAL = "standby_retains_wal" (Lasting):
         "A former primary still has the relay's old slot, which retains WAL until its disk is full. Drop it there.";
     EVENT_IDS_MAY_REPEAT = "event_ids_may_repeat" (Lasting):
@@ -57,11 +57,12 @@ section! {
     REMOVE_REFUSED = "remove_refused": "`remove` has changed nothing. See [removal.md](removal.md).";
     REMOVE_KEEPS_OBJECT = "remove_keeps_object": "The SQL of `remove` leaves out an object that something else needs.";
     REMOVE_LOSES_EVENTS = "remove_loses_events": "The relay has unpublished events, which `--accept-loss` gives up.";
-    FAILOVER_KEEPS_SLOT = "failover_keeps_slot": "The standby has the slot, so the relay would resume there.";
+    FAILOVER_KEEPS_SLOT = "failover_keeps_slot": "The database replica has the slot, so the relay would resume there.";
     FAILOVER_NEEDS_FILL = "failover_needs_fill": "A failover would lose the slot, and a fill would recover the events.";
     FAILOVER_UNSAFE = "failover_unsafe": "A failover would lose the slot, and could lose or reorder events.";
     FAILOVER_UNKNOWN = "failover_unknown": "`check` cannot tell what a failover would do.";
-    SERVER_PROMOTED = "server_promoted" (Passing): "The relay resumes on a promoted standby. No action is needed.";
+    SERVER_PROMOTED = "server_promoted" (Passing):
+        "The relay resumes on a promoted database replica. No action is needed.";
     POSITION_BEYOND_WAL = "position_beyond_wal": "The stored position is beyond the end of the server's WAL.";
     WAL_DIVERGED = "wal_diverged":
         "The server's WAL differs from the WAL that was published. See [After a restore](repair.md#after-a-restore).";

@@ -126,7 +126,7 @@ impl Routes {
         let only = match fixed.as_deref().map(|topic| (topic, topic_name::broken_rule(topic))) {
             Some((topic, None)) => Some(Arc::from(topic)),
             Some((topic, Some(rule))) => {
-                let reason = format!("every row route to the invalid topic \"{topic}\": {rule}");
+                let reason = format!("every row routes to the invalid topic \"{topic}\": {rule}");
                 return Err(OptionError::new("route.topic.replacement", reason));
             }
             None => None,

@@ -67,7 +67,7 @@ pub async fn on_standby(session: &Session) -> Result<Option<Finding>, Error> {
 }
 
 pub(crate) fn standby_finding() -> Finding {
-    let message = "the server is a standby (pg_is_in_recovery() is true)";
+    let message = "the server is a database replica (pg_is_in_recovery() is true)";
     Finding::error(codes::SERVER_IS_STANDBY, "source.url", message, "connect to the primary")
 }
 

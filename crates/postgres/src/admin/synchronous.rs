@@ -37,7 +37,8 @@ SELECT w.pid, coalesce(a.application_name, '') AS name, w.sync_state IN ('sync',
 FROM pg_stat_get_wal_senders() WITH ORDINALITY AS w LEFT JOIN pg_stat_activity a ON a.pid = w.pid
 ORDER BY w.ordinality";
 
-const NAME_THE_STANDBYS: &str = "name the standbys explicitly in synchronous_standby_names and reload PostgreSQL";
+const NAME_THE_STANDBYS: &str =
+    "name the database replicas explicitly in synchronous_standby_names and reload PostgreSQL";
 
 /// The state of the relay's walsender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,8 +64,8 @@ impl fmt::Display for Conflict {
         write!(
             f,
             "[synchronous_standby] synchronous_standby_names = {:?} makes walpost (application_name {:?}) a \
-             synchronous standby, so streaming is paused: while no real standby is connected, every commit waits; \
-             {NAME_THE_STANDBYS}",
+             synchronous database replica, so streaming is paused: while no real one is connected, every commit \
+             waits; {NAME_THE_STANDBYS}",
             self.setting, self.name
         )
     }
@@ -180,8 +181,9 @@ pub(crate) async fn listed_name(session: &Session) -> Result<Option<Finding>, Er
 
 fn finding(entry: &str, remedy: &str) -> Finding {
     let message = format!(
-        "the entry {entry} matches walpost, so PostgreSQL can use it as a synchronous standby (walpost then stops \
-         streaming, but until it has disconnected, commits wait for it and can return without reaching a real standby)"
+        "the entry {entry} matches walpost, so PostgreSQL can use it as a synchronous database replica (walpost then \
+         stops streaming, but until it has disconnected, commits wait for it and can return without reaching a real \
+         database replica)"
     );
     Finding::warning(codes::SYNCHRONOUS_STANDBY_MATCH, "synchronous_standby_names", message, remedy)
 }

@@ -224,6 +224,15 @@ impl PolledTable {
         table
     }
 
+    /// Unstable. Returns a view in which a filter matches only failed rows, and no retrying or parked ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_failed(&self) -> Self {
+        let mut table = self.without_retrying();
+        table.sql.may_block = format!("{} AND ({}) IS NOT TRUE", table.sql.may_block, self.sql.is_parked);
+        table
+    }
+
     /// Unstable. Marks the unsent rows `o` that meet a condition as sent, and returns their number.
     #[doc(hidden)]
     pub async fn mark_sent(&self, session: &Session, condition: &str) -> Result<u64, Error> {

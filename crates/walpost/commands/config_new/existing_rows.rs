@@ -121,7 +121,7 @@ fn consequences(counts: &Counts, order: Option<&str>, is_polling: bool) -> Strin
     let fate = if is_polling { "could be pruned" } else { "are never sent" };
     text += &format!(". Rows that would count as published, and {fate}: {sent}.");
     if *dead > 0 {
-        text += &format!(" Rows that would count as dead, and hold back the later rows of their keys: {dead}.");
+        text += &format!(" Rows that would count as failed, and hold back the later rows of their keys: {dead}.");
     }
     let others = all - pending - sent - dead;
     if others > 0 {

@@ -228,7 +228,7 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
     for row in rows {
         matches.add(polled.outbox.table.clone(), row.route, true);
     }
-    matches.print(options, "dead, retrying or parked row");
+    matches.print(options, "failed, retrying or parked row");
     report!("not erased: pending and sent outbox rows, published records, archives and backups");
     poll::warn_about_retrying(table.count_retrying(&sql, &filter).await?);
     if !options.is_agreed {

@@ -88,7 +88,12 @@ struct Admin<'a> {
     table: PolledTable,
 }
 
-pub(super) async fn dlq(polled: Polled<'_>, action: Dlq, audit: &Audit<'_>) -> Result<(), SetupError> {
+pub(super) async fn dlq(
+    polled: Polled<'_>,
+    action: Dlq,
+    only_failed: bool,
+    audit: &Audit<'_>,
+) -> Result<(), SetupError> {
     let sql = polled.settings.connect(sql::BULK_TIMEOUT).await?;
     let mut admin = Admin { settings: polled.settings, table: polled.open(&sql, None).await?, sql };
     if let Dlq::List { filter, .. } | Dlq::Mark(Marking { filter, .. }) = &action {
@@ -101,11 +106,21 @@ pub(super) async fn dlq(polled: Polled<'_>, action: Dlq, audit: &Audit<'_>) -> R
         }
     }
     match action {
-        Dlq::List { filter, is_json } => admin.list(&filter, is_json).await,
+        Dlq::List { filter, is_json } => {
+            if only_failed {
+                admin.table = admin.table.only_failed();
+            }
+            admin.list(&filter, is_json).await
+        }
         Dlq::Show { id, form, .. } => admin.show(id, form).await,
         Dlq::Mark(Marking { mark: Mark::Nothing, .. }) => Ok(require_wal(polled.settings, "dlq unmark")?),
         Dlq::Mark(marking) => {
-            if marking.mark == Mark::Drop && marking.filter.ids.is_empty() {
+            if !marking.filter.ids.is_empty() {
+                admin.find(&marking.filter.ids).await?;
+            }
+            if only_failed {
+                admin.table = admin.table.only_failed();
+            } else if marking.mark == Mark::Drop && marking.filter.ids.is_empty() {
                 admin.keep_retrying(&marking.filter).await?;
             }
             admin.change(&marking, audit).await
@@ -175,9 +190,6 @@ impl Admin<'_> {
 
     async fn change(&self, marking: &Marking, audit: &Audit<'_>) -> Result<(), SetupError> {
         let Marking { filter, mark, is_meant, .. } = marking;
-        if !filter.ids.is_empty() {
-            self.find(&filter.ids).await?;
-        }
         let (failed, parked) = self.table.count_blocking(&self.sql, filter).await?;
         let drops = *mark == Mark::Drop;
         if drops {

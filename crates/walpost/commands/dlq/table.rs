@@ -101,7 +101,7 @@ impl EntryTable {
 
 /// Explains an entry without a reason. In poll mode, a previous relay may have marked the row as failed.
 pub(super) fn default_reason(cause: &str) -> &'static str {
-    if cause == "parked" { "waits for an earlier entry with this key" } else { "no error was recorded" }
+    if cause == "parked" { "behind an earlier entry with this key" } else { "no error was recorded" }
 }
 
 fn row(entry: &Line<'_>) -> Vec<String> {

@@ -25,7 +25,7 @@ fn counts(Tally { summary, counts, .. }: &Tally) -> String {
     let kinds = Vec::from_iter(kinds.iter().map(|(count, name)| format!("{count} {name}")));
     let mut parts = vec![format!("{} open ({})", summary.letters, kinds.join(", "))];
     if summary.parked_bytes > 0 {
-        parts.push(format!("{} waiting", HumanBytes(summary.parked_bytes.unsigned_abs())));
+        parts.push(format!("{} parked or deferred", HumanBytes(summary.parked_bytes.unsigned_abs())));
     }
     if summary.keys > 0 {
         parts.push(format!("{} blocked", counted(summary.keys.unsigned_abs(), "key")));
@@ -59,8 +59,8 @@ mod tests {
 
     #[test]
     fn formats_the_summary_as_text_and_json() {
-        let line = "5 open (2 failed, 2 parked, 1 deferred), 1.50 KiB waiting, 2 keys blocked, 3 marked for replay or \
-                    drop, oldest 2h";
+        let line = "5 open (2 failed, 2 parked, 1 deferred), 1.50 KiB parked or deferred, 2 keys blocked, 3 marked \
+                    for replay or drop, oldest 2h";
         let object = json!({
             "exists": true, "letters": 5, "roots": 2, "keys": 2, "parked_bytes": 1536, "marked": 3,
             "oldest_seconds": 7300

@@ -71,7 +71,7 @@ section! {
         ///   `defer` keeps the order of each key, but different keys can overtake each other, even in one partition.
         ///   Use `hold` if consumers need that order. The rows of an added outbox that this file lacks wait there too.
         ///   Poll mode treats it as `hold`. It cannot be combined with the `kafka` store, `keep = "reference"`,
-        ///   `on_bad_row = "stop"` or limits for routes under `[retry]`.
+        ///   `on_bad_row = "stop"` or limits for closed topics under `[retry]`.
         /// - `dead_letter`: dead-letter the topic's rows like bad rows, which you must then replay.
         on_closed_route: OnClosedRoute = OnClosedRoute::Hold, "\"dead_letter\"" | "\"hold\"";
         /// How much of its row a dead letter stores.
@@ -89,11 +89,11 @@ section! {
         /// and deferred rows do not count. At the limit, the relay holds the stream so that a systematic error does not
         /// move every row to the DLQ. Raise it if you expect more isolated failures.
         ///
-        /// In poll mode, it limits the rows of one topic that an instance marks as dead. Further rows that fail are
-        /// retried instead, until the instance restarts or dead rows are replayed or dropped.
+        /// In poll mode, it limits the rows of one topic that an instance marks as failed. Further bad rows are
+        /// retried instead, until the instance restarts or failed rows are replayed or dropped.
         flood_limit: u64 = 100, "1000" | "100";
         /// The maximum total size of the parked and deferred rows. At the limit, the relay holds the stream. Raise it to
-        /// get more time to open a route, or to fix a dead letter on a busy key.
+        /// get more time to open a topic, or to fix a dead letter on a busy key.
         ///
         /// On disk, each row takes about 800 bytes more, so 256 MiB of rows with a 100-byte payload need 1.1 GiB.
         parked_bytes: Size = Size::mib(256), "\"1GiB\"" | "\"256MiB\"";

@@ -60,7 +60,7 @@ section! {
         /// The time between two reads of an idle table; at most a minute. It is the longest delay of the first event
         /// after a pause. While events arrive, the relay reads every few milliseconds.
         idle_interval_ms: Millis = Millis(250), "50" | "250";
-        /// The number of failed attempts that makes a row dead, when its topic is missing or denied; at most 10,000.
+        /// The number of attempts after which a row has failed, when its topic is missing or denied; at most 10,000.
         /// By default, the row waits until the topic accepts it. `[retry]` sets the delays, which are at least two
         /// seconds here. An outage of Kafka counts against no row, and one of another destination at most once.
         max_attempts: Option<u64> = None, "100" | "20";

@@ -34,7 +34,7 @@ section! {
     "[guard]" Guard {
         /// In WAL mode, the most WAL that the slot may retain. Choose less than the free space of the server's disk.
         max_retained_wal: Option<Size> = None, "\"50GiB\"" | "\"10GiB\"";
-        /// In poll mode, the most unsent rows that the table may hold, including dead and parked ones.
+        /// In poll mode, the most unsent rows that the table may hold, including failed and parked ones.
         max_pending_rows: Option<u64> = None, "5000000" | "100000";
         /// The percentage of the maximum at which the warning starts, from 1 to 100.
         warn_percent: u64 = 50, "80" | "50";

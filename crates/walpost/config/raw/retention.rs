@@ -26,7 +26,7 @@ section! {
         interval_ms: Option<Millis> = None, "60000" | "10000";
         /// The number of rows that one transaction deletes; at most 100,000.
         batch_rows: u64 = 5_000, "1000" | "5000";
-        /// The pause between two batches. Raise it to put less load on the database and its standbys.
+        /// The pause between two batches. Raise it to put less load on the primary and the database replicas.
         pause_ms: Millis = Millis(50), "500" | "50";
     }
 }

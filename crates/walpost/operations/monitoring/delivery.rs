@@ -238,7 +238,7 @@ impl fmt::Display for Unsettled {
             }
             Self::Row(id) => write!(f, "row {id} is not published yet"),
             Self::Backfill => f.write_str("a backfill has not finished"),
-            Self::Marks => f.write_str("dead letters are waiting to be replayed or dropped"),
+            Self::Marks => f.write_str("dead letters are marked to be replayed or dropped"),
             Self::Deferred(reason) => write!(f, "events are deferred: {reason}"),
             Self::Unknown(reason) => f.write_str(reason),
         }

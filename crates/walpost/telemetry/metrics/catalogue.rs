@@ -249,7 +249,7 @@ metrics! {
             to.of(&[holder], 1.0);
         }
     };
-    /// In poll mode, the table's rows that have failed and wait for another attempt.
+    /// In poll mode, the table's rows that wait for another attempt after an error.
     Gauge "walpost_poll_retrying_rows" [] = |facts, to| {
         to.put_known(facts.poll.and_then(|poll| poll.retrying_rows).map(number));
     };
@@ -339,7 +339,7 @@ metrics! {
         let Some(time) = facts.measurements.filled_at else { return };
         to.count(time.unix_millis().unsigned_abs() / 1000);
     };
-    /// With `source.failover`, how long each reachable standby has had no synchronized copy of the slot.
+    /// With `source.failover`, how long each reachable database replica has had no synchronized copy of the slot.
     Gauge "walpost_standby_without_slot_seconds" ["host"] = |facts, to| {
         for (host, time) in &facts.measurements.standbys {
             to.of(&[host], time.as_secs_f64());

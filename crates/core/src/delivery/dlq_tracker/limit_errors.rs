@@ -20,8 +20,8 @@ pub(super) fn parked_limit_error(bytes: u64, uncommitted_writes: u64, limit: u64
     Failure::new(
         Class::Row,
         format!(
-            "[dlq_parked_limit] delivery is held at a row that must wait in the DLQ: dead_letter.parked_bytes is \
-             {limit} and parked or deferred rows already use {bytes} bytes; list them with {}, and open their routes, \
+            "[dlq_parked_limit] delivery is held at a row that must go to the DLQ: dead_letter.parked_bytes is \
+             {limit} and parked or deferred rows already use {bytes} bytes; list them with {}, and open their topics, \
              replay or drop them, or raise dead_letter.parked_bytes{}",
             command("dlq list"),
             uncommitted_hint(uncommitted_writes)
@@ -30,7 +30,7 @@ pub(super) fn parked_limit_error(bytes: u64, uncommitted_writes: u64, limit: u64
 }
 
 pub(super) fn key_limit_error(keys: usize, reason: &str) -> Failure {
-    let message = format!("[dlq_parked_limit] delivery is held, because {keys} keys already wait in the DLQ: {reason}");
+    let message = format!("[dlq_parked_limit] delivery is held, because {keys} keys are already in the DLQ: {reason}");
     Failure::new(Class::Row, message)
 }
 

@@ -132,7 +132,9 @@ impl StartState {
                 "[checkpoint_of_other_relay] the checkpoint belongs to {} \"{found}\" instead of \"{wanted}\"",
                 part.name()
             ),
-            Self::InRecovery => "[server_is_standby] the server is a standby (pg_is_in_recovery() is true)".to_owned(),
+            Self::InRecovery => {
+                "[server_is_standby] the server is a database replica (pg_is_in_recovery() is true)".to_owned()
+            }
         }
     }
 
@@ -254,7 +256,7 @@ fn prevention(reason: &str) -> &'static str {
     match reason {
         "idle_timeout" => "raise idle_replication_slot_timeout to allow longer relay downtime",
         "wal_level_insufficient" => "keep wal_level = logical",
-        "rows_removed" => "set hot_standby_feedback = on if the slot is on a standby",
+        "rows_removed" => "set hot_standby_feedback = on if the slot is on a database replica",
         _ => "raise max_slot_wal_keep_size to cover the WAL written during relay downtime",
     }
 }

@@ -17,8 +17,8 @@ pub fn failover(found: &Failover, is_enabled: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !is_enabled {
         if *version >= FIRST_VERSION && *standbys > 0 && *is_carried == Some(false) {
-            let message =
-                "the server has standbys, but the slot is not a failover slot, so it will be missing after a failover";
+            let message = "the server has database replicas, but the slot is not a failover slot, so it will be \
+                           missing after a failover";
             let remedy = Hint::new("set source.failover = true and run: ")
                 .walpost("init")
                 .text("; otherwise, after a failover run: ")
@@ -40,11 +40,11 @@ pub fn failover(found: &Failover, is_enabled: bool) -> Vec<Finding> {
         ));
     }
     if *standbys > 0 && waits_for.trim().is_empty() {
-        let message = "logical replication does not wait for the standbys, so a failover can lose rows that were \
-                       already published and reuse their LSNs for other rows";
+        let message = "logical replication does not wait for the database replicas, so a failover can lose rows that \
+                       were already published and reuse their LSNs for other rows";
         let remedy = Hint::new("run: ")
             .sql("ALTER SYSTEM SET synchronized_standby_slots = 'SLOT_NAMES'")
-            .text(" with the physical slots of the standbys that can be promoted, then ")
+            .text(" with the physical slots of the database replicas that can be promoted, then ")
             .sql("SELECT pg_reload_conf()");
         findings.push(Finding::warning(
             codes::STANDBYS_NOT_SYNCHRONIZED,

@@ -130,7 +130,7 @@ fn reports_server_and_role_problems_with_remedies() {
     assert_found(&[
         (|i| i.server.version = 130_011, Error, "PostgreSQL 13.11", "14 or later"),
         (|i| i.server.version = 90_624, Error, "PostgreSQL 9.6.24", "14 or later"),
-        (|i| i.server.in_recovery = true, Error, "standby", "primary"),
+        (|i| i.server.in_recovery = true, Error, "database replica", "primary"),
         (
             |i| i.server.wal_level = "replica".into(),
             Error,

@@ -24,8 +24,8 @@ impl fmt::Display for LockWait {
         let blockers = describe_processes(&self.blockers);
         match &self.relation {
             _ if self.blockers.is_empty() => f.write_str(
-                "[waiting_for_standby] a commit is waiting for a synchronous standby; connect one, or change \
-                 synchronous_standby_names",
+                "[waiting_for_standby] a commit is waiting for a synchronous database replica; connect one, or \
+                 change synchronous_standby_names",
             ),
             Some(relation) => write!(f, "[waiting_for_lock] waiting for a lock on {relation}, blocked by {blockers}"),
             None => write!(f, "[waiting_for_lock] waiting for an open transaction to end, blocked by {blockers}"),

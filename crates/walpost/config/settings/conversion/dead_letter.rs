@@ -67,7 +67,7 @@ impl Conversion<'_> {
         } else if section.on_bad_row.value == raw::OnBadRow::Stop {
             "can turn a bad row into a dead letter, but dead_letter.on_bad_row is \"stop\""
         } else if has_route_limit(&file.retry) {
-            "retries forever, but [retry] has a limit for routes"
+            "retries forever, but [retry] has a limit for closed topics"
         } else {
             return true;
         };
@@ -80,7 +80,8 @@ impl Conversion<'_> {
         let section = &file.retry;
         let policy = &file.dead_letter.on_closed_route;
         if has_route_limit(section) && policy.is_set() && policy.value == raw::OnClosedRoute::Hold {
-            let reason = "[config_conflict] \"hold\" retries forever, but [retry] has a limit for routes; remove one";
+            let reason =
+                "[config_conflict] \"hold\" retries forever, but [retry] has a limit for closed topics; remove one";
             self.error(policy, reason);
         }
         let limits = RetryLimits {
@@ -89,7 +90,7 @@ impl Conversion<'_> {
         };
         if file.source.mode.value == raw::poll::Mode::Poll && limits != RetryLimits::default() {
             let reason =
-                "[config_conflict] the limits for rows and routes need WAL mode; set poll.max_attempts instead";
+                "[config_conflict] the limits for rows and closed topics need WAL mode; set poll.max_attempts instead";
             self.findings.error("retry", section.place, reason);
         }
         limits

@@ -151,7 +151,7 @@ impl Conversion<'_> {
             self.error(&file.checkpoint.store, conflict("delivery is at least once; remove this key, or use WAL mode"));
         }
         if file.dead_letter.store.value == Some(DlqStoreChoice::Kafka) {
-            self.error(&file.dead_letter.store, conflict("dead rows stay in the outbox table; remove this key"));
+            self.error(&file.dead_letter.store, conflict("failed rows stay in the outbox table; remove this key"));
         }
     }
 }

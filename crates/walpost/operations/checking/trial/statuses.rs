@@ -199,7 +199,7 @@ impl StatusSample {
         if count < DEAD_IN_A_ROW && !are_all_dead {
             return None;
         }
-        let message = format!("{count} of {} are dead, and the table has no sent row after them", self.description);
+        let message = format!("{count} of {} have failed, and the table has no sent row after them", self.description);
         Some(Finding::error(
             codes::POLL_NEWEST_ROWS_DEAD,
             &self.subject,
