@@ -117,10 +117,12 @@ fn check_and_run_warn_about_a_topic_that_discards_events() {
         assert_is_safe(&shop);
         server.state().subscriptions.clear();
         let warning = "[destination_discards] … accepts its events and discards them";
-        shop.call("check").assert_said(0, &[warning, "gcloud pubsub subscriptions create"]);
+        shop.call("check").assert_said(0, &[warning, "gcloud pubsub subscriptions create", "walpost replay"]);
         shop.call("run --drain").assert_said(0, &[warning]);
         server.state().topics.insert(TOPIC.to_owned(), json!({"messageRetentionDuration": "604800s"}));
-        assert_is_safe(&shop);
+        let checked = shop.call("check");
+        checked.assert_said(0, &["note: [destination_unsafe] … after 168 hours", "subscriptions seek"]);
+        assert!(!checked.output.contains("destination_discards"));
     }
 }
 
@@ -165,4 +167,27 @@ fn check_says_what_the_role_may_not_do_and_how_to_create_a_topic() {
         let command = format!("gcloud pubsub topics create {TOPIC} --project shop");
         assert!(!checked.status.success() && checked.output.contains(&command), "{}", checked.output);
     }
+}
+
+#[test]
+fn check_fails_if_pubsub_refuses_every_call_even_for_an_empty_outbox() {
+    let server = PubSub::start().unwrap();
+    let shop = Shop::open("wal", &server, server.port());
+    shop.call("check").assert_success();
+    for status in [400, 429, 503] {
+        server.state().outage = Some(status);
+        shop.call("check").assert_said(5, &[&format!("[destination_failed] … answered {status}")]);
+    }
+}
+
+#[test]
+fn topic_that_refuses_all_events_without_a_key_gets_each_only_a_few_times() {
+    let server = PubSub::start().unwrap();
+    let shop = Shop::open("wal", &server, server.port());
+    server.limit_size(true).unwrap();
+    write_keyless(&shop, 90, &format!("to_jsonb(repeat('x', {}))", server.oversized()));
+    shop.catch_up().assert_success();
+    assert_eq!(shop.rig.value("SELECT count(*) FROM walpost.dead_letter"), "90");
+    let refused = server.state().refused_messages;
+    assert!(refused < 90 * 10, "{refused}");
 }

@@ -18,6 +18,8 @@ pub const SQS: Kind = Kind {
     key_groups: &[SQS_KEYS, SHARED_KEYS, TLS_KEYS],
     messaging_system: "aws_sqs",
     has_reader: false,
+    has_deduplication_id: true,
+    recommended_keys: &[],
     debezium: DebeziumSink {
         name: "sqs",
         keys: &[("queue.url", "queue_url"), ("region", "region"), ("endpoint", "endpoint"), PROFILE],
@@ -41,6 +43,8 @@ pub const SNS: Kind = Kind {
     key_groups: &[SNS_KEYS, SHARED_KEYS, TLS_KEYS],
     messaging_system: "aws.sns",
     has_reader: false,
+    has_deduplication_id: true,
+    recommended_keys: &[],
     debezium: DebeziumSink {
         name: "sns",
         keys: &[("endpoint", "endpoint"), PROFILE],

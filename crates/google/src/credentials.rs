@@ -91,6 +91,9 @@ impl CredentialsFile {
             return Err(LoginError::refused(format!("{name} are in UTF-16"), "save the file as UTF-8"));
         }
         let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+        if bytes.trim_ascii().is_empty() {
+            return Err(invalid("are empty"));
+        }
         let json: Value = serde_json::from_slice(bytes).map_err(|error| {
             invalid(&format!("are not valid JSON at line {}, column {}", error.line(), error.column()))
         })?;

@@ -30,7 +30,9 @@ const SQL_LOGIN_SCOPE: &str = "https://www.googleapis.com/auth/sqlservice.login"
 /// Where the tokens come from.
 enum Source {
     MetadataServer,
-    /// With the file's name in messages.
+    /// A service account's key, which needs no server. It has the file's name in messages.
+    Key(String),
+    /// Any other file, with that name.
     File(String),
 }
 
@@ -95,7 +97,7 @@ impl Session {
             Kind::FederatedUser => external_account_authorized_user::Builder::new(json).build(),
             Kind::Impersonation => impersonated::Builder::new(json).with_scopes(scopes).build(),
         };
-        let source = Source::File(name);
+        let source = if kind == Kind::ServiceAccountKey { Source::Key(name) } else { Source::File(name) };
         match built {
             Ok(credentials) => Ok(Self { credentials, source, account }),
             Err(error) => Err(failure::of_building(&source, &error)),

@@ -81,7 +81,9 @@ impl Login {
         };
         let outcome = timeout(limit, attempt).await.unwrap_or_else(|_| {
             let what = format!("Google's credentials gave no token within {limit:?}");
-            Err(LoginError::temporary(what, "check that the metadata server or Google's token service is reachable"))
+            let remedy =
+                "check that the metadata server or Google's token service is reachable, and that the clock is right";
+            Err(LoginError::temporary(what, remedy))
         });
         if let (Err(_), Some(failed)) = (&outcome, used) {
             self.forget(&failed);

@@ -4,6 +4,7 @@ use walpost_sink::{Key, Kind, ValueType};
 
 use super::draft::Draft;
 use super::option_map::OptionMap;
+use super::options::{Support, groups};
 use super::router::Routing;
 use super::text::Reference;
 
@@ -59,8 +60,22 @@ pub(crate) fn sink(kind: &Kind, stream: Option<&str>, options: &mut OptionMap, d
             );
         }
     }
+    block_undecided(&full_name(""), options, draft);
     options.take(TYPE);
     draft.block(TYPE, debezium.name, debezium.differences);
+}
+
+/// Blocks the file for each option of this sink that changes the messages, unless it has its default value.
+fn block_undecided(prefix: &str, options: &mut OptionMap, draft: &mut Draft) {
+    for entry in groups().flat_map(|group| group.entries) {
+        if entry.fate == Support::Decide
+            && entry.name.starts_with(prefix)
+            && let Some(value) = options.take(entry.name)
+            && !value.trim().eq_ignore_ascii_case(entry.default)
+        {
+            draft.block(entry.name, &value, entry.note);
+        }
+    }
 }
 
 /// Writes a reference to a new environment variable in place of a secret or a missing value.

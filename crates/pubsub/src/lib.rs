@@ -16,13 +16,15 @@ pub const KIND: Kind = Kind {
     key_groups: &[KEYS, TLS_KEYS],
     messaging_system: "gcp_pubsub",
     has_reader: false,
+    has_deduplication_id: false,
+    recommended_keys: &["region"],
     debezium: DebeziumSink {
         name: "pubsub",
         keys: &[("project.id", "project"), ("region", "region")],
         derive: endpoint_from_debezium,
-        only: &[("ordering.enabled", "true")],
-        differences: "walpost publishes an event without a key with no ordering key, and publishes tombstones too. Let \
-                      the subscribers catch up before you switch. See `walpost man --read pubsub`.",
+        only: &[],
+        differences: "walpost publishes to Pub/Sub too, with two differences: events without a key have no order, and \
+                      tombstones are not dropped. Check that your subscribers accept both.",
     },
     #[cfg(feature = "transport")]
     build: Some(transport::build),

@@ -8,11 +8,13 @@ mod check;
 mod classify;
 mod encoding;
 mod options;
+mod run_limits;
 
 use std::sync::Arc;
 
 use api::Api;
 use options::Options;
+use run_limits::RunLimits;
 use walpost_core::problem::finding::Finding;
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Connection, Destination, ErrorKind, Message, Pending, Requests, SendError, Values};
@@ -47,12 +49,15 @@ impl Destination for Options {
         Box::pin(async move {
             let api = Api::new(self)?;
             api.probe().await?;
-            Ok(Arc::new(PubSub(api)) as Arc<dyn Connection>)
+            Ok(Arc::new(PubSub { api, run_limits: RunLimits::default() }) as Arc<dyn Connection>)
         })
     }
 }
 
-struct PubSub(Api);
+struct PubSub {
+    api: Api,
+    run_limits: RunLimits,
+}
 
 impl Connection for PubSub {
     fn send(self: Arc<Self>, message: Message) -> Pending<()> {
@@ -60,20 +65,25 @@ impl Connection for PubSub {
         Box::pin(async { sent.await.map(drop) })
     }
 
-    fn max_run(&self, _topic: &str) -> usize {
-        encoding::MAX_MESSAGES
+    fn max_run(&self, topic: &str) -> usize {
+        self.run_limits.of(topic)
     }
 
     fn send_run(self: Arc<Self>, first: Message, later: Vec<Message>) -> Pending<usize> {
         Box::pin(async move {
             let mut messages = encoding::encode_run(&first, &later)?;
+            let topic = &*first.record.topic;
+            let may_be_one_message =
+                |error: &SendError| matches!(error.kind, ErrorKind::Rejected | ErrorKind::Ambiguous);
             loop {
-                match self.0.publish(&first.record.topic, &messages).await {
-                    Ok(()) => return Ok(messages.len() - 1),
-                    // One message that breaks the topic's schema fails the whole request, and the answer does not say
-                    // which. The rest of the run comes back in a later one.
-                    Err(error) if error.kind == ErrorKind::Rejected && messages.len() > 1 => {
-                        messages.truncate(messages.len() / 2);
+                match self.api.publish(topic, &messages).await {
+                    Ok(()) => {
+                        self.run_limits.accepted(topic, messages.len());
+                        return Ok(messages.len() - 1);
+                    }
+                    // The rest of the run comes back in a later one.
+                    Err(error) if may_be_one_message(&error) && messages.len() > 1 => {
+                        messages.truncate(self.run_limits.refused(topic, messages.len()));
                     }
                     Err(error) => return Err(error),
                 }
@@ -82,10 +92,14 @@ impl Connection for PubSub {
     }
 
     fn probe(self: Arc<Self>) -> Pending<()> {
-        Box::pin(async move { self.0.probe().await })
+        Box::pin(async move { self.api.probe().await.map(drop) })
     }
 
     fn check(self: Arc<Self>, topics: Vec<String>) -> Pending<Vec<Finding>> {
-        Box::pin(async move { check::findings(&self.0, &topics).await })
+        Box::pin(async move { check::findings(&self.api, &topics).await })
+    }
+
+    fn check_before_use(self: Arc<Self>, _: Vec<String>) -> Pending<Vec<Finding>> {
+        Box::pin(async move { Ok(Vec::from_iter(check::of_project(&self.api).await?)) })
     }
 }

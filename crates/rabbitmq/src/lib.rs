@@ -16,6 +16,8 @@ pub const KIND: Kind = Kind {
     key_groups: &[KEYS, LOGIN_KEYS, TLS_KEYS],
     messaging_system: "rabbitmq",
     has_reader: false,
+    has_deduplication_id: true,
+    recommended_keys: &[],
     debezium: DebeziumSink {
         name: "rabbitmq",
         keys: &[("connection.username", "username"), ("connection.password", "password"), ("ackTimeout", "timeout_ms")],

@@ -16,6 +16,8 @@ pub const KIND: Kind = Kind {
     key_groups: &[KEYS, LOGIN_KEYS, TLS_KEYS],
     messaging_system: "redis",
     has_reader: true,
+    has_deduplication_id: true,
+    recommended_keys: &[],
     debezium: DebeziumSink {
         name: "redis",
         keys: &[("user", "username"), ("password", "password")],

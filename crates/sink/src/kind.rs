@@ -30,6 +30,10 @@ pub struct Kind {
     pub messaging_system: &'static str,
     /// Whether its messages can be read without consuming them.
     pub has_reader: bool,
+    /// Whether its messages carry the [deduplication ID](crate::Message::deduplication_id).
+    pub has_deduplication_id: bool,
+    /// The optional keys that `config new` asks the user to set.
+    pub recommended_keys: &'static [&'static str],
     /// How to import the matching sink of Debezium Server.
     pub debezium: DebeziumSink,
     /// `None` in a build without its feature.

@@ -152,10 +152,9 @@ impl Queues {
         }
         let max_run = max_run(&record.topic);
         let later = match (self.is_batched_without_key(&record), is_retry) {
-            (true, false) => take_keyless(&mut self.new, &record, max_run, |ticket| Some(*ticket)),
-            (true, true) => {
-                take_keyless(&mut self.delayed, &record, max_run, |(at, ticket)| (*at <= now).then_some(*ticket))
-            }
+            (true, false) => take_keyless(&mut self.new, &record, max_run, |ticket| *ticket),
+            // The others need not be due, because they add no request. Their backoffs would spread them over many.
+            (true, true) => take_keyless(&mut self.delayed, &record, max_run, |(_, ticket)| *ticket),
             (false, false) => self.take_successors(&record, max_run),
             (false, true) => Vec::new(),
         };
@@ -328,19 +327,17 @@ impl Queues {
     }
 }
 
-/// Removes the records that can join `first` in a run without a key. It searches only as many records as a run can have,
-/// and stops at the first one for which `ticket_if_due` returns `None`.
+/// Removes the records that can join `first` in a run without a key. It searches only as many as a run can have.
 fn take_keyless<Place: Ord + Copy>(
     queue: &mut BTreeMap<Place, Arc<Record>>,
     first: &Record,
     max_run: usize,
-    ticket_if_due: impl Fn(&Place) -> Option<Ticket>,
+    ticket_of: impl Fn(&Place) -> Ticket,
 ) -> Vec<(Ticket, Arc<Record>)> {
     let mut bytes = first.weight();
     let mut places = Vec::new();
     let mut taken = Vec::new();
     for (place, record) in queue.iter().take(max_run - 1) {
-        let Some(ticket) = ticket_if_due(place) else { break };
         if record.key.is_some() || record.topic != first.topic {
             continue;
         }
@@ -349,7 +346,7 @@ fn take_keyless<Place: Ord + Copy>(
             break;
         }
         places.push(*place);
-        taken.push((ticket, Arc::clone(record)));
+        taken.push((ticket_of(place), Arc::clone(record)));
     }
     for place in places {
         queue.remove(&place);

@@ -78,6 +78,12 @@ pub(crate) async fn config_new(options: NewConfig) -> Outcome {
     Ok(Exit::Success)
 }
 
+/// Returns the start of the next steps. A user who has redirected the output to a file has already saved it.
+fn saving_step() -> &'static str {
+    let is_saved = std::fs::metadata("/dev/stdout").is_ok_and(|output| output.is_file());
+    if is_saved { "read the file, " } else { "save the output as walpost.toml, " }
+}
+
 async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let given = options.url.clone().or_else(|| std::env::var("DATABASE_URL").ok()).filter(|url| !url.is_empty());
     let given = given.ok_or_else(|| usage("no database is named; add --url, or set DATABASE_URL".to_owned()))?;
@@ -94,7 +100,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let sql = sql::Session::connect(&connection, STATEMENT_TIMEOUT).await?;
     let found = choice::find(&sql, name, &schemas).await?;
     let request = Request {
-        deduplicates: matches!(options.sink, NewSink::Other(_)),
+        deduplicates: matches!(options.sink, NewSink::Other(kind) if kind.has_deduplication_id),
         slot: slot(&sql, found.as_ref().map(|(name, _)| name)).await?,
         has_password: url != given,
         schema: schemas.first().map_or("public", String::as_str),
@@ -170,8 +176,7 @@ fn print_starter(options: &NewConfig, request: &Request<'_>, role: &inspect::Rol
     if options.layout.is_none() && request.is_polling {
         complain!("note: for the same table and records as in WAL mode, add --layout debezium");
     }
-    let mut step =
-        Hint::new("save the output as walpost.toml, ").append(init_step(role, request)).shell(" --with-outbox");
+    let mut step = Hint::new(saving_step()).append(init_step(role, request)).shell(" --with-outbox");
     if !role.may_create {
         let migration = format!("config sql --short --with-outbox --grant-to {}", role_argument(&role.name));
         step = step.text("; for a migration instead, run: ").walpost(migration);
@@ -267,7 +272,7 @@ fn print_next_step(draft: &Draft, init: Hint) {
         (true, true) => "review each CHECK comment",
         (true, false) => "review the columns",
     };
-    output::error_line(Hint::new(format!("save the output as walpost.toml, {task}, ")).append(init));
+    output::error_line(Hint::new(format!("{}{task}, ", saving_step())).append(init));
 }
 
 fn usage(message: String) -> CommandError {

@@ -16,6 +16,8 @@ pub const KIND: Kind = Kind {
     key_groups: &[KEYS, TLS_KEYS],
     messaging_system: "webhook",
     has_reader: false,
+    has_deduplication_id: true,
+    recommended_keys: &[],
     debezium: DebeziumSink {
         name: "http",
         keys: &[("url", "url"), ("timeout.ms", "timeout_ms"), ("authentication.webhook.secret", "secret")],

@@ -14,7 +14,8 @@ const ALLOW_IMPERSONATION: &str = "grant the caller roles/iam.serviceAccountToke
                                    roles/iam.workloadIdentityUser for federation";
 const RENEW: &str = "check that the credentials have not expired or been revoked, and that the clock is right";
 const CHECK_NETWORK: &str = "check that the files and servers that the credentials name are reachable";
-const CHECK_FILE: &str = "check the key or the credential_source in that file";
+const CHECK_ADDRESSES: &str = "check the addresses in the credentials, and that no proxy answers in their place";
+const WAIT: &str = "walpost tries again; see Google Cloud's service health";
 
 /// The error codes of OAuth (RFC 6749, section 5.2, and RFC 8693) and of Google's APIs that a message may name.
 const CODES: [&str; 12] = [
@@ -55,24 +56,32 @@ pub(super) fn of_request(source: &Source, error: Cause<'_>, is_temporary: bool) 
         let remedy = match status {
             403 => ALLOW_IMPERSONATION,
             400 | 401 => RENEW,
-            _ => CHECK_NETWORK,
+            408 | 429 | 500.. => WAIT,
+            _ => CHECK_ADDRESSES,
         };
         (format!("the server answered {status}{}", code.unwrap_or_default()), remedy)
     } else if let Some(system) = causes(error).find_map(|cause| cause.downcast_ref::<io::Error>()) {
-        (system.to_string(), CHECK_NETWORK)
+        match system.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => {
+                (format!("cannot read the file in credential_source: {system}"), "correct that path")
+            }
+            _ => (system.to_string(), CHECK_NETWORK),
+        }
     } else if is_temporary {
         ("the server did not answer".to_owned(), CHECK_NETWORK)
+    } else if matches!(source, Source::Key(_)) {
+        ("the private_key is invalid".to_owned(), USE_GOOGLES_FILE)
     } else {
-        ("a key, a file or an answer is invalid".to_owned(), CHECK_FILE)
+        ("the source of the token is invalid, or its answer is not a token".to_owned(), CHECK_ADDRESSES)
     };
-    let remedy = if matches!(source, Source::MetadataServer) { GIVE_CREDENTIALS } else { remedy };
+    let remedy = if matches!(source, Source::MetadataServer) && remedy != WAIT { GIVE_CREDENTIALS } else { remedy };
     LoginError { is_temporary, what: format!("cannot get a token from {}: {cause}", name(source)), remedy }
 }
 
 fn name(source: &Source) -> &str {
     match source {
         Source::MetadataServer => "Google's metadata server",
-        Source::File(name) => name,
+        Source::Key(name) | Source::File(name) => name,
     }
 }
 

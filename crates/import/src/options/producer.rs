@@ -21,7 +21,8 @@ pub(super) const PRODUCER: Group = Group {
         "sasl.kerberos.service.name", "", "" .. "", Same: "set in `[sink.kafka]`.";
         "sasl.oauthbearer.token.endpoint.url", "", "" .. "", Same:
             "set in `[sink.kafka]`. A `file:` URL becomes `sasl.oauthbearer.token.file`.";
-        "sasl.login.callback.handler.class", "", "" .. "", Cannot: "walpost cannot load Java classes.";
+        "sasl.login.callback.handler.class", "", "" .. "", Cannot:
+            "walpost cannot load Java classes. The handlers of Kafka, Strimzi, Amazon MSK and Google are converted.";
         "sasl.client.callback.handler.class", "", "" .. "", Cannot: "walpost cannot load Java classes.";
         "sasl.login.*", "", "" .. "", Cannot: "librdkafka handles the login itself.";
         "sasl.*", "", "" .. "", Cannot: "librdkafka has no equivalent.";

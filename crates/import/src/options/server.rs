@@ -19,6 +19,13 @@ pub(super) const SERVER: Group = Group {
              imported file.";
         "debezium.sink.kafka.producer.*", "", "1.2" .. "", Same: "set in `[sink.kafka]`.";
         "debezium.sink.kafka.*", "", "1.2" .. "", Needless: "walpost waits for every delivery.";
+        "debezium.sink.pubsub.project.id", "", "1.2" .. "", Same: "becomes `sink.pubsub.project`.";
+        "debezium.sink.pubsub.region", "", "3.1" .. "", Same: "becomes `sink.pubsub.region`.";
+        "debezium.sink.pubsub.address", "", "1.9" .. "", Same:
+            "becomes `sink.pubsub.endpoint`, which takes precedence over the region.";
+        "debezium.sink.pubsub.ordering.enabled", "true", "1.2" .. "", Decide:
+            "walpost always sends the key as the ordering key, which limits each key to 1 MB a second. A subscription \
+             without message ordering ignores it.";
         "debezium.sink.pubsub.ordering.key", "", "2.6" .. "", Decide:
             "walpost orders the events of each key, and not all events together. For one order, give all rows one key.";
         "debezium.sink.pubsub.null.key", "default", "1.2" .. "", Decide:

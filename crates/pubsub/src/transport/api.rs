@@ -60,9 +60,10 @@ impl Api {
         }
     }
 
-    /// Fails unless Pub/Sub answers and accepts the login. Any other refusal says nothing about publishing.
-    pub(super) async fn probe(&self) -> Result<(), SendError> {
-        self.may_publish(PROBE_TOPIC).await.map(drop)
+    /// Fails unless Pub/Sub answers and accepts the login. It returns any other refusal, because publishing may still
+    /// work: this call has a quota of its own.
+    pub(super) async fn probe(&self) -> Result<Option<Refusal>, SendError> {
+        Ok(self.may_publish(PROBE_TOPIC).await?.err())
     }
 
     /// Returns whether the topic exists and the login may publish to it.

@@ -8,11 +8,12 @@ use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_sink::{
-    ErrorKind, SHORT_RETENTION_SECONDS, SendError, closed_route, discarding, is_loopback, unsafe_setting, untested,
+    ErrorKind, SHORT_RETENTION_SECONDS, SendError, blocked, closed_route, discarding, is_loopback, unsafe_setting,
+    untested,
 };
 
 use super::api::Api;
-use super::classify::{Refusal, allow_publishing, subscribe_command};
+use super::classify::{Refusal, allow_publishing, seek_command, subscribe_command};
 use super::encoding::{TOPIC_RULE, is_topic};
 use super::options::{Options, is_region};
 
@@ -74,6 +75,23 @@ pub(super) async fn findings(api: &Api, topics: &[String]) -> Result<Vec<Finding
         findings.extend(found?);
     }
     Ok(findings)
+}
+
+/// Returns the error if Pub/Sub refuses a call that needs no role and no topic. An empty outbox names no topic to
+/// check.
+pub(super) async fn of_project(api: &Api) -> Result<Option<Finding>, SendError> {
+    let Some(refusal) = api.probe().await? else { return Ok(None) };
+    // An emulator does not have this call.
+    if matches!(refusal.status.as_str(), "NOT_FOUND" | "UNIMPLEMENTED") || refusal.is_missing_permission() {
+        return Ok(None);
+    }
+    let error = format!("Pub/Sub answered {} to a test call", refusal.describe());
+    let SendError { kind, message } = refusal.to_error(&api.options, "");
+    let remedy = match kind {
+        ErrorKind::Rejected => Hint::new("check sink.pubsub.project"),
+        _ => message.hint,
+    };
+    Ok(Some(blocked(SUBJECT, &error, remedy)))
 }
 
 fn of_endpoint(options: &Options) -> Option<Finding> {
@@ -160,7 +178,7 @@ fn unread(resource: &str, question: &str, refusal: &Refusal) -> Finding {
         return untested(resource, &format!("walpost may not read it, and cannot see {question}"), ALLOW_READING);
     }
     let note = format!("Pub/Sub answered {}, so walpost cannot see {question}", refusal.describe());
-    untested(resource, &note, Hint::new("run this again: ").walpost("check"))
+    untested(resource, &note, "")
 }
 
 async fn of_subscriptions(api: &Api, name: &str, topic: &Topic) -> Result<Vec<Finding>, SendError> {
@@ -197,9 +215,7 @@ async fn of_subscriptions(api: &Api, name: &str, topic: &Topic) -> Result<Vec<Fi
             }
         }
     }
-    if topic_retention < SHORT_RETENTION_SECONDS {
-        findings.extend(readers.finding(&api.options, name, topic_retention));
-    }
+    findings.extend(readers.finding(&api.options, name, topic_retention));
     Ok(findings)
 }
 
@@ -230,12 +246,27 @@ impl Readers {
             let remedy = "if that is not intended, add a subscription without a filter";
             return Some(Finding::note(codes::DESTINATION_UNSAFE, resource, note, remedy));
         }
+        let subscribe = subscribe_command(options, topic);
+        if retention >= SHORT_RETENTION_SECONDS {
+            let hours = retention / 3600;
+            let note = format!("it has no subscription, so Pub/Sub discards its events after {hours} hours");
+            if options.is_emulator() {
+                let remedy = Hint::new("create a subscription: ").shell(subscribe);
+                return Some(Finding::note(codes::DESTINATION_UNSAFE, resource, note, remedy));
+            }
+            let commands = format!("{subscribe} && {}", seek_command(options, topic));
+            let remedy = Hint::new("create a subscription, and give it the events that the topic has kept: ");
+            return Some(Finding::note(codes::DESTINATION_UNSAFE, resource, note, remedy.shell(commands)));
+        }
         let warning = match retention {
             0 => "it has no subscription and no retention, so Pub/Sub accepts its events and discards them".to_owned(),
             _ => format!("it has no subscription, so Pub/Sub discards its events after {retention} seconds"),
         };
-        let remedy = Hint::new("create a subscription, and replay any events that were discarded: ");
-        Some(discarding(&resource, &warning, remedy.shell(subscribe_command(options, topic))))
+        let remedy = Hint::new("create a subscription: ")
+            .shell(subscribe)
+            .text(". Then resend the discarded events, with a period that covers them all: ")
+            .walpost(format!("replay --topic {topic} --since 1h"));
+        Some(discarding(&resource, &warning, remedy))
     }
 }
 
@@ -246,7 +277,8 @@ fn of_subscription(name: &str, subscription: &Subscription, topic_retention: u64
     // An export has no subscriber that could act on events in the wrong order.
     if !subscription.enable_message_ordering && !is_export {
         let warning = "it has no message ordering, so its subscribers can receive a key's events out of order";
-        let remedy = "replace it with a subscription that has --enable-message-ordering, which cannot be added later";
+        let remedy = "ordering cannot be added later, so create another subscription with --enable-message-ordering. \
+                      Move the subscribers to it once they have drained this one";
         findings.push(unsafe_setting(name, warning, remedy));
     }
     if let Some(retention) = seconds(subscription.message_retention_duration.as_deref())

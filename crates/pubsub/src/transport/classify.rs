@@ -62,7 +62,10 @@ impl Refusal {
             ("DEADLINE_EXCEEDED", _) => (ErrorKind::TimedOut, SEE_STATUS.into()),
             _ => (ErrorKind::Temporary, SEE_STATUS.into()),
         };
-        let what = format!("Pub/Sub answered {} for the topic {topic}", self.describe());
+        let mut what = format!("Pub/Sub answered {} for the topic {topic}", self.describe());
+        if self.status == "NOT_FOUND" {
+            what += ", which does not exist";
+        }
         SendError::new(kind, what).hint(hint)
     }
 
@@ -86,21 +89,25 @@ fn constant(value: &Value) -> Option<String> {
 /// Returns the hint for a missing topic. A new topic discards events until it has a subscription, and the relay
 /// publishes as soon as the topic exists. So the command gives it a retention, from which a subscription can be filled.
 pub(super) fn create_topic(options: &Options, topic: &str) -> Hint {
-    let hint = Hint::new("correct the project or the topic's name, or create it: ");
+    let hint = Hint::new("correct the project or the topic's name, or create the topic and a subscription");
     if options.is_emulator() {
         let url = format!("{}/v1/{}", options.origin(), options.resource(topic));
         let create = format!(
             r#"curl -X PUT '{url}' -H 'Content-Type: application/json' -d '{{"messageRetentionDuration": "604800s"}}'"#
         );
-        return hint.shell(format!("{create} && {}", subscribe_command(options, topic)));
+        return hint.text(": ").shell(format!("{create} && {}", subscribe_command(options, topic)));
     }
     let project = &options.project;
     let create = format!("gcloud pubsub topics create {topic} --project {project} --message-retention-duration 7d");
-    let seek = format!("gcloud pubsub subscriptions seek {topic} --project {project} --time {BEFORE_ALL_EVENTS}");
-    hint.shell(format!("{create} && {} && {seek}", subscribe_command(options, topic)))
+    let hint = hint.text(", and give that the events which arrive between the two: ");
+    hint.shell(format!("{create} && {} && {}", subscribe_command(options, topic), seek_command(options, topic)))
 }
 
-const BEFORE_ALL_EVENTS: &str = "2020-01-01T00:00:00Z";
+/// Returns the command that gives the subscription with the topic's name all events that the topic has kept.
+pub(super) fn seek_command(options: &Options, topic: &str) -> String {
+    const BEFORE_ALL_EVENTS: &str = "2020-01-01T00:00:00Z";
+    format!("gcloud pubsub subscriptions seek {topic} --project {} --time {BEFORE_ALL_EVENTS}", options.project)
+}
 
 /// Returns the command that creates an ordered subscription with the topic's name.
 pub(super) fn subscribe_command(options: &Options, topic: &str) -> String {
@@ -128,7 +135,8 @@ pub(super) fn foreign_answer(options: &Options, status: StatusCode) -> SendError
     let (kind, hint) = match status.as_u16() {
         407 => (ErrorKind::Denied, "check the user and the password in sink.pubsub.proxy"),
         429 => (ErrorKind::Throttled(Duration::ZERO), "raise the quota, or set limits.events_per_second"),
-        408 | 413 | 499.. => (ErrorKind::Temporary, "see Google Cloud's service health, and check any proxy"),
+        413 => (ErrorKind::Ambiguous, "let the proxy in front of Pub/Sub accept requests of 10 MiB"),
+        408 | 499.. => (ErrorKind::Temporary, "see Google Cloud's service health, and check any proxy"),
         _ => (ErrorKind::Unreachable, "check sink.pubsub.region, sink.pubsub.endpoint and any proxy"),
     };
     SendError::new(kind, what).hint(hint)
@@ -197,7 +205,7 @@ mod tests {
 
     #[test]
     fn answer_of_another_server_concerns_no_event_or_topic() {
-        for code in [200, 302, 400, 403, 404, 413, 502] {
+        for code in [200, 302, 400, 403, 404, 502] {
             let status = StatusCode::from_u16(code).unwrap();
             assert!(Refusal::parse(status, None, b"<html>").is_none());
             assert!(matches!(foreign_answer(&options(), status).kind, ErrorKind::Temporary | ErrorKind::Unreachable));

@@ -56,6 +56,10 @@ pub struct PubSubState {
     pub role: Role,
     /// The number of messages in each request that was accepted.
     pub request_sizes: Vec<usize>,
+    /// The number of messages in all requests that the schema has refused.
+    pub refused_messages: usize,
+    /// The status of the answer to every call, during an outage.
+    pub outage: Option<u16>,
     /// Each documented rule that a request has broken.
     pub violations: Vec<&'static str>,
     /// The last value of `x-goog-user-project`.
@@ -125,6 +129,9 @@ impl PubSubState {
         if !scope.is_some_and(|scope| scope.ends_with("/auth/cloud-platform") || scope.ends_with("/auth/pubsub")) {
             return error(401);
         }
+        if let Some(status) = self.outage {
+            return error(status);
+        }
         let quota_project = request.headers().get("x-goog-user-project");
         self.quota_project = quota_project.map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned());
         let Some(path) = request.uri().path().strip_prefix(&format!("/v1/projects/{PROJECT}/")) else {
@@ -169,6 +176,7 @@ impl PubSubState {
             return error(404);
         }
         if self.has_schema && messages.iter().any(|message| message.body.len() >= OVERSIZED) {
+            self.refused_messages += messages.len();
             return error(400);
         }
         self.request_sizes.push(messages.len());

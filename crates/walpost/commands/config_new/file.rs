@@ -219,6 +219,9 @@ fn destination(draft: &mut Draft, kind: &walpost_sink::Kind) {
             draft.check(&format!("set {variable}, or write the value here, as in {example}"));
             draft.raw(&format!("{} = \"${{{variable}}}\"", key.name));
         } else {
+            if kind.recommended_keys.contains(&key.name) {
+                draft.check(&format!("{}: {}", key.name, key.doc.join(" ")));
+            }
             draft.comment(&example);
         }
     }
