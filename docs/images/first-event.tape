@@ -2,7 +2,7 @@
 Set Shell bash
 Set FontSize 15
 Set Width 1000
-Set Height 520
+Set Height 700
 Set Padding 16
 Set Framerate 10
 Set TypingSpeed 25ms
@@ -13,10 +13,14 @@ Wait
 Type "walpost init --with-outbox"
 Enter
 Wait
-Type "walpost run 2> walpost.log &"
+Type "walpost run | jq '{topic, key, value: (.value | fromjson)}' &"
 Enter
-Sleep 2s
-Type `psql -q $DATABASE_URL -c "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', '42', 'OrderPlaced', '1999')"`
+Wait+Screen /ready/
+Sleep 1s
+Enter
+Type `psql -q $DATABASE_URL -c "INSERT INTO outbox (aggregatetype, aggregateid, type, payload)`
+Enter
+Type `  VALUES ('order', '42', 'OrderPlaced', jsonb_build_object('total', 1999))"`
 Enter
 Wait+Screen /outbox.event.order/
 Sleep 6s

@@ -27,6 +27,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("20-topics", 2, DRAIN_METRICS),
     ("500-topics", 3, DRAIN_METRICS),
     ("shards", 2, DRAIN_METRICS),
+    ("pubsub", 2, &["events_per_second", "cpu_us", "peak_mb"]),
     ("table", 4, &["events_per_second", "cpu_us", "peak_mb"]),
     ("kill", 2, &["repeats", "events_before_kill"]),
     ("latency-500", 3, LATENCY_METRICS),
@@ -64,8 +65,11 @@ fn small_run_reports_every_metric_of_every_workload() {
     let is_14 = page.contains("| PostgreSQL | 14.");
     for (name, contestants, figures) in WORKLOADS.iter().filter(|(name, ..)| *name != "shards" || !is_14) {
         let mode = if name.starts_with("poll-") { &report["polling"] } else { &report };
-        let mode =
-            if ["cluster", "destinations", "database", "fill", "soak"].contains(name) { &report[name] } else { mode };
+        let mode = if ["cluster", "destinations", "database", "fill", "soak", "pubsub"].contains(name) {
+            &report[name]
+        } else {
+            mode
+        };
         let separate = [&report["contracts"]["contest"], &report["deferral"]["contest"]];
         let further = report["further"]["contests"].as_array().unwrap();
         let mut contests = mode["contests"].as_array().unwrap().iter().chain(further).chain(separate);

@@ -25,7 +25,7 @@ Benchmark options:
                      and in cluster [default: 60,240]
   --runs N           Number of rounds per workload
   --peer-runs N      Number of rounds that include Debezium and namastack
-                     [default: 3 for singles, latency-500 and cluster, else 1]
+                     [default: 3 for singles, latency-500, kill, bulk-load and cluster, else 1]
   --scale F          Multiply all sizes and durations by this factor [default: 1]
   --walpost PATH     Measure this binary instead of building walpost
   --baseline PATH    Also measure this binary in singles, fifties, latency-500, network, cluster,

@@ -44,7 +44,8 @@ pub struct Options {
     /// Number of rounds per workload
     #[arg(long, value_name = "N")]
     runs: Option<NonZeroUsize>,
-    /// Number of rounds that include Debezium and namastack [default: 3 for singles, latency-500 and cluster, else 1]
+    /// Number of rounds that include Debezium and namastack [default: 3 for singles, latency-500, kill, bulk-load and
+    /// cluster, else 1]
     #[arg(long, value_name = "N")]
     peer_runs: Option<usize>,
     /// Multiply all sizes and durations by this factor

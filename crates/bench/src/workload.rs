@@ -170,13 +170,14 @@ impl Workload {
     }
 
     pub(crate) fn plan(self, scale: f64) -> Plan {
+        let is_compared = matches!(self, Self::Singles | Self::Latency | Self::Kill | Self::BulkLoad | Self::Cluster);
         Plan {
             workload: self,
             task: self.task(scale),
             network: None,
             contestants: self.contestants(),
             rounds: self.rounds(),
-            peer_rounds: if matches!(self, Self::Singles | Self::Latency | Self::Cluster) { 3 } else { 1 },
+            peer_rounds: if is_compared { 3 } else { 1 },
         }
     }
 
@@ -285,6 +286,8 @@ impl Workload {
             | Self::VeryLarge
             | Self::ManyTopics
             | Self::Latency
+            | Self::Kill
+            | Self::BulkLoad
             | Self::Contracts
             | Self::Deferral
             | Self::Pubsub

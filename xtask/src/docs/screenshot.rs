@@ -31,11 +31,6 @@ const EVENTS: &str = "
            jsonb_build_object('total', n)
     FROM generate_series(1, 100) AS n";
 
-/// An event that fails, because a topic's name cannot contain a space.
-const BAD_EVENT: &str = "
-    INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
-    VALUES ('gift card', '7731', 'Issued', '{}')";
-
 pub(super) fn take() -> Result<()> {
     say!("==> Taking the screenshot of the status page");
     let postgres = Postgres::builder().setting("fsync", "on").setting("max_slot_wal_keep_size", "10GB").start()?;
@@ -101,15 +96,14 @@ fn photograph_under_load(postgres: &Postgres, address: &str) -> Result<Vec<u8>> 
     wait_until("the status page", TIMEOUT, || std::net::TcpStream::connect(address).is_ok())?;
     browser.call("Page.navigate", &json!({ "url": format!("http://{address}/") }))?;
 
-    postgres.psql("shop", BAD_EVENT)?;
     let start = Instant::now();
     while start.elapsed() < LOAD {
         interrupt::check()?;
         postgres.psql("shop", EVENTS)?;
         thread::sleep(Duration::from_millis(50));
     }
-    wait_until("the page to show the failed event", TIMEOUT, || {
-        let shown = browser.evaluate("document.body.innerText.includes('gift card')");
+    wait_until("the page to show a healthy relay", TIMEOUT, || {
+        let shown = browser.evaluate(r"/\bhealthy(?!,)/.test(document.body.innerText)");
         shown.is_ok_and(|shown| shown == true)
     })?;
 

@@ -1,7 +1,10 @@
 //! Tests that the README quotes the published results. Its figures are rounded to two significant digits.
 
+use super::spread::Spread;
 use super::{Contest, DIRECTORY, FIGURES, Metric, Report, number, read};
-use crate::contestant::Contestant::{self, DebeziumTuned, ExactlyOnce, Kafka, Poll, Textbook, TextbookParallel};
+use crate::contestant::Contestant::{
+    self, Debezium, DebeziumTuned, ExactlyOnce, Kafka, Poll, Textbook, TextbookParallel,
+};
 use crate::workload::{Task, Workload};
 use crate::workspace;
 
@@ -10,7 +13,7 @@ fn published() -> Report {
 }
 
 fn assert_readme_says(text: &str) {
-    let readme = read(&workspace().join("README.md")).unwrap().replace("**", "");
+    let readme = read(&workspace().join("README.md")).unwrap();
     let words: Vec<&str> = readme.split_whitespace().collect();
     assert!(words.join(" ").contains(text), "by the published results, the README must say: {text}");
 }
@@ -27,6 +30,19 @@ fn median(contest: &Contest, contestant: Contestant, metric: Metric) -> f64 {
 
 fn figure(contest: &Contest, contestant: Contestant, metric: Metric) -> String {
     rounded(median(contest, contestant, metric))
+}
+
+/// Returns the cells of two contestants. One is bold only if their ranges do not overlap, and both have several rounds.
+fn cells(contest: &Contest, contestants: [Contestant; 2], metric: Metric, unit: &str) -> String {
+    let [ours, theirs] = contestants.map(|contestant| contest.spread(contestant, metric).unwrap());
+    let has_ranges = [ours, theirs].iter().all(|spread| spread.lowest < spread.highest);
+    let is_rate = matches!(metric, Metric::EventsPerSecond | Metric::SecondHalfPerSecond);
+    let cell = |one: Spread, other: Spread| {
+        let is_better = if is_rate { one.lowest > other.highest } else { one.highest < other.lowest };
+        let text = format!("{}{unit}", rounded(one.median));
+        if is_better && has_ranges { format!("**{text}**") } else { text }
+    };
+    format!("| {} | {} |", cell(ours, theirs), cell(theirs, ours))
 }
 
 fn polling(report: &Report, workload: Workload) -> &Contest {
@@ -68,46 +84,64 @@ fn headline_has_the_published_ratio_and_peer() {
     let ratio = rounded(rate(Kafka) / rate(DebeziumTuned));
     let (_, jar) = report.peer.as_ref().unwrap().split_once("debezium-connector-postgres-").unwrap();
     let (version, _) = jar.split_once(".Final").unwrap();
-    assert_readme_says(&format!("one Kafka broker {ratio} times as fast as a tuned Debezium {version}."));
+    assert_readme_says(&format!("one Kafka broker **{ratio} times as fast as a tuned Debezium {version}**."));
 }
 
 #[test]
-fn table_of_wal_mode_has_the_published_figures() {
+fn table_of_one_broker_has_the_published_figures() {
     let report = published();
-    let singles = report.contest(Workload::Singles).unwrap();
-    let steady = cluster_under_load(&report, 2, 1);
-    let bursts = cluster_under_load(&report, 10, 50);
-    let rows = [
-        ("backlog, one broker", singles, Metric::SecondHalfPerSecond, ""),
-        ("Peak memory for that backlog", singles, Metric::PeakMb, " MB"),
-        ("backlog, three brokers", cluster_backlog(&report), Metric::EventsPerSecond, ""),
-        ("events/s, one broker", report.contest(Workload::Latency).unwrap(), Metric::P50Ms, " ms"),
-        ("events/s, three brokers", steady, Metric::P50Ms, " ms"),
-        ("99th percentile at that load", steady, Metric::P99Ms, " ms"),
-        ("latency for bursts, three brokers", bursts, Metric::P50Ms, " ms"),
-        ("percentile for bursts, three brokers", bursts, Metric::P99Ms, " ms"),
-    ];
-    for (label, contest, metric, unit) in rows {
-        let ours = figure(contest, Kafka, metric);
-        let theirs = figure(contest, DebeziumTuned, metric);
-        assert_readme_says(&format!("{label} | {ours}{unit} | {theirs}{unit} |"));
+    for (label, workload, peer, metric, unit) in [
+        ("from a backlog", Workload::Singles, DebeziumTuned, Metric::SecondHalfPerSecond, ""),
+        ("for that backlog", Workload::Singles, DebeziumTuned, Metric::PeakMb, " MB"),
+        ("at 500 events/s", Workload::Latency, DebeziumTuned, Metric::P50Ms, " ms"),
+        ("at that load", Workload::Latency, DebeziumTuned, Metric::P99Ms, " ms"),
+        ("beside a bulk load", Workload::BulkLoad, DebeziumTuned, Metric::LongestWaitSeconds, " s"),
+        ("an untuned Debezium", Workload::Kill, Debezium, Metric::FirstNewEventMs, " ms"),
+    ] {
+        let cells = cells(report.contest(workload).unwrap(), [Kafka, peer], metric, unit);
+        assert_readme_says(&format!("{label} {cells}"));
     }
+}
+
+#[test]
+fn table_of_three_brokers_has_the_published_figures() {
+    let report = published();
+    let backlog = cluster_backlog(&report);
+    let distant = cluster_under_load(&report, 10, 1);
+    let near = cluster_under_load(&report, 2, 1);
+    let bursts = cluster_under_load(&report, 10, 50);
+    let is_wide =
+        |contest: &&Contest| matches!(contest.task, Task::Steady(_)) && contest.network.unwrap().partitions == 240;
+    let wide = report.cluster.as_ref().unwrap().contests.iter().find(is_wide).unwrap();
+    for (label, contest, metric, unit) in [
+        ("from a backlog", backlog, Metric::EventsPerSecond, ""),
+        ("at 400 events/s", distant, Metric::P50Ms, " ms"),
+        ("at that load", distant, Metric::P99Ms, " ms"),
+        ("with 240 partitions", wide, Metric::P99Ms, " ms"),
+        ("latency for bursts", bursts, Metric::P50Ms, " ms"),
+        ("percentile for bursts", bursts, Metric::P99Ms, " ms"),
+        ("at 500 events/s", near, Metric::P50Ms, " ms"),
+        ("at that load", near, Metric::P99Ms, " ms"),
+    ] {
+        let distance = contest.network.unwrap().round_trip_ms;
+        let cells = cells(contest, [Kafka, DebeziumTuned], metric, unit);
+        assert_readme_says(&format!("{label} | {distance} ms {cells}"));
+    }
+    assert_readme_says(&format!("for that backlog | 10 ms | {} MB |", figure(backlog, Kafka, Metric::PeakMb)));
 }
 
 #[test]
 fn table_of_poll_mode_has_the_published_figures() {
     let report = published();
-    let drain = polling(&report, Workload::PollDrain);
-    assert_readme_says(&format!(
-        "| {} | {}, or {} with four workers",
-        figure(drain, Poll, Metric::SecondHalfPerSecond),
-        figure(drain, Textbook, Metric::SecondHalfPerSecond),
-        figure(drain, TextbookParallel, Metric::SecondHalfPerSecond),
-    ));
-    let latency = polling(&report, Workload::PollLatency);
-    let ours = figure(latency, Poll, Metric::P50Ms);
-    let theirs = figure(latency, Textbook, Metric::P50Ms);
-    assert_readme_says(&format!("500 events/s | {ours} ms | {theirs} ms |"));
+    for (label, workload, peer, metric, unit) in [
+        ("from a backlog", Workload::PollDrain, Textbook, Metric::SecondHalfPerSecond, ""),
+        ("keep no order", Workload::PollDrain, TextbookParallel, Metric::SecondHalfPerSecond, ""),
+        ("at 500 events/s", Workload::PollLatency, Textbook, Metric::P50Ms, " ms"),
+        ("at that load", Workload::PollLatency, Textbook, Metric::P99Ms, " ms"),
+    ] {
+        let cells = cells(polling(&report, workload), [Poll, peer], metric, unit);
+        assert_readme_says(&format!("{label} {cells}"));
+    }
 }
 
 #[test]
