@@ -11,7 +11,8 @@ pub(crate) fn emulator() -> Option<Emulator> {
         return Some(Emulator::start().unwrap());
     }
     let test = thread::current().name().unwrap_or("a test").to_owned();
+    let line = format!("skipped {test}: the Debian package {} is not installed\n", Emulator::PACKAGE);
     // The harness would hide the output of `eprintln!`.
-    writeln!(io::stderr(), "skipped {test}: the Debian package {} is not installed", Emulator::PACKAGE).unwrap();
+    io::stderr().write_all(line.as_bytes()).unwrap();
     None
 }

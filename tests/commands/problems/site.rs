@@ -24,14 +24,14 @@ pub(super) enum Destination {
 /// A destination other than Kafka.
 pub(super) enum Receiver {
     Webhook(Webhook),
-    PubSub(PubSub),
+    PubSub(Box<PubSub>),
 }
 
 impl Receiver {
     fn server(&self) -> &dyn Server {
         match self {
             Self::Webhook(server) => server,
-            Self::PubSub(server) => server,
+            Self::PubSub(server) => &**server,
         }
     }
 
@@ -85,7 +85,7 @@ impl Site {
         let receiver = match destination {
             Destination::Kafka => return site,
             Destination::Webhook => Receiver::Webhook(Webhook::start().unwrap()),
-            Destination::PubSub => Receiver::PubSub(PubSub::start().unwrap()),
+            Destination::PubSub => Receiver::PubSub(Box::new(PubSub::start().unwrap())),
         };
         site.change_destination(|config| receiver.server().configure(config, &receiver.server().ports()));
         site.receiver = Some(receiver);
