@@ -2,7 +2,7 @@
 Set Shell bash
 Set FontSize 15
 Set Width 1000
-Set Height 700
+Set Height 560
 Set Padding 16
 Set Framerate 10
 Set TypingSpeed 25ms

@@ -12,7 +12,7 @@ use crate::files::output_of;
 
 pub(super) fn record() -> Result<()> {
     say!("==> Recording the terminal session");
-    let postgres = Postgres::start()?;
+    let postgres = Postgres::builder().setting("fsync", "on").setting("max_slot_wal_keep_size", "10GB").start()?;
     postgres.psql("postgres", "CREATE DATABASE shop")?;
 
     let mut vhs = Tool::VHS.command()?;

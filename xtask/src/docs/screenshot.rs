@@ -6,7 +6,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
@@ -102,10 +102,13 @@ fn photograph_under_load(postgres: &Postgres, address: &str) -> Result<Vec<u8>> 
         postgres.psql("shop", EVENTS)?;
         thread::sleep(Duration::from_millis(50));
     }
-    wait_until("the page to show a healthy relay", TIMEOUT, || {
-        let shown = browser.evaluate(r"/\bhealthy(?!,)/.test(document.body.innerText)");
+    let waited = wait_until("the page to show a healthy relay", TIMEOUT, || {
+        let shown = browser.evaluate("/^Healthy$/m.test(document.body.innerText)");
         shown.is_ok_and(|shown| shown == true)
-    })?;
+    });
+    if let Err(error) = waited {
+        bail!("{error}; the page says: {}", browser.evaluate("document.body.innerText")?);
+    }
 
     let picture = browser.call("Page.captureScreenshot", &json!({ "captureBeyondViewport": true }))?;
     let encoded = picture["data"].as_str().context("the browser returned no picture")?;
