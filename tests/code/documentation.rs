@@ -263,6 +263,18 @@ fn documented_commands_and_flags_exist() {
     }
 }
 
+/// A fence at the end of another line closes nothing, so the rest of the page would be shown as code.
+#[test]
+fn code_blocks_are_closed() {
+    for (path, text) in documents() {
+        let fences: Vec<&str> = text.lines().filter(|line| line.contains("```")).collect();
+        for fence in &fences {
+            assert!(fence.trim_start().starts_with("```"), "{}: {fence}", path.display());
+        }
+        assert!(fences.len().is_multiple_of(2), "{}: a code block has no end", path.display());
+    }
+}
+
 #[test]
 fn links_resolve() {
     let mut count = 0;
