@@ -91,14 +91,6 @@ jobs:
       - uses: actions/download-artifact@v7.0.0
         with:
           name: image
-      - name: Push the image
-        run: |
-          # An image's name must be in lower case.
-          image="ghcr.io/${GH_REPO,,}:preview"
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
-          docker load --input image.tar
-          docker tag walpost:preview "$image"
-          docker push "$image"
       - name: Write the notes
         run: |
           name="$(basename packages/walpost-*.tar.gz .tar.gz)"
@@ -126,3 +118,12 @@ jobs:
           fi
           gh release create preview packages/* --prerelease --verify-tag --title Preview --notes-file notes.md
           cat notes.md >> "$GITHUB_STEP_SUMMARY"
+      # This step is last, so that the archive is published even if the registry refuses the image.
+      - name: Push the image
+        run: |
+          # An image's name must be in lower case.
+          image="ghcr.io/${GH_REPO,,}:preview"
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          docker load --input image.tar
+          docker tag walpost:preview "$image"
+          docker push "$image"

@@ -16,7 +16,7 @@ use crate::support::manual::{read, root};
 const WORKFLOW: &str = ".github/workflows/preview.yml";
 
 /// Shell functions that keep GitHub's state in files. Like GitHub, they refuse to create a tag or a release that
-/// exists, and to change one that does not.
+/// exists, and to change one that does not. `docker` fails unless the archive has been released first.
 const STAND_INS: &str = r#"
 gh() {
     case $* in
@@ -30,6 +30,7 @@ gh() {
     esac
 }
 docker() {
+    test -f release || { echo "a refusal by the registry would prevent the release" >&2; exit 2; }
     echo "$*" >> docker.log
 }
 "#;
