@@ -18,6 +18,7 @@ macro_rules! pages {
 
 pages! {
     "README"
+    "SUMMARY"
     "adopting"
     "architecture"
     "aws"
@@ -195,7 +196,7 @@ mod tests {
         let mut files = Vec::new();
         for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/docs")).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
-            files.extend(name.strip_suffix(".md").filter(|name| *name != "SUMMARY").map(str::to_owned));
+            files.extend(name.strip_suffix(".md").map(str::to_owned));
         }
         files.sort();
         assert_eq!(files, Vec::from_iter(PAGES.iter().map(|(name, _)| *name)));
