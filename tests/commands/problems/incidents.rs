@@ -199,6 +199,8 @@ fn receiver_refuses(mut site: Site, answer: u16) {
     assert!(!site.log().says("resumed"), "{}", site.log());
     site.receiver().fail_keys(&[]);
     site.assert_ended(&expected);
+    // The relay looks for the end of a stall once a second, so the log can follow the other views.
+    site.wait_for("the recovery in the log", || site.log().says("resumed"));
     assert_eq!(site.log().matches("resumed").count(), 1, "{}", site.log());
 }
 
