@@ -379,7 +379,7 @@ fn untrusted_broker_certificate_exits_with_6() {
     let scratch = Scratch::new("authority").unwrap();
     let wrong = Certificates::make(scratch.path()).unwrap().authority.display().to_string();
     rig.configure(|config| config.set("sink.kafka", "ssl.ca.location", &toml_string(&wrong)));
-    assert_broker_rejects(&rig, &["[kafka_login_failed]", "certificate", "ssl.*"]);
+    assert_broker_rejects(&rig, &["[kafka_login_failed]", "certificate", "ssl.ca.location"]);
 }
 
 #[test]

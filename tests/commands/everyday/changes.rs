@@ -11,27 +11,53 @@ use crate::support::manual::{blocks, read};
 use crate::support::rig::{LIMIT, WALPOST, eventually};
 use crate::support::shell::section;
 
+const ADD_REGION: &str = "ALTER TABLE outbox ADD region text DEFAULT 'eu'";
+
 #[test]
 #[ignore = "slow: starts a server for each mode"]
 fn a_rolling_upgrade_adds_a_column_as_a_header() {
     let page = read("docs/outboxes.md");
-    let (_, options) = blocks(section(&page, "Adding a header"), "toml")[0].split_once("[outbox.router]").unwrap();
+    let (_, header) = blocks(section(&page, "Adding a header"), "toml")[0].split_once("[outbox.headers]\n").unwrap();
     for mode in MODES {
         let mut shop = Ordinary::start(&*WALPOST, mode).unwrap();
         shop.insert(ROUTE, "1", "1").unwrap();
-        for (name, value) in options.lines().filter_map(|line| line.split_once(" = ")) {
-            shop.configure(|config| config.router(&[(name.trim_matches('"'), value.trim_matches('"'))])).unwrap();
-        }
-        for step in ["walpost config check", "walpost check", "WALPOST_SOURCE__URL"] {
-            shell(&shop).run(&documented(&shop, "upgrading", step));
-        }
-        shop.roll().unwrap();
-        shop.sql(Role::Owner, "ALTER TABLE outbox ADD region text DEFAULT 'eu'").unwrap();
-        shop.insert(ROUTE, "1", "2").unwrap();
+        shop.sql(Role::Owner, ADD_REGION).unwrap();
         call(&shop, "wait").assert_success();
-        assert_eq!(values(&shop, ROUTE), ["1", "2"]);
-        assert_eq!(shop.consumer(ROUTE).unwrap().read_to_end(LIMIT).unwrap()[1].header("region"), Some("eu"));
+        shop.configure(|config| config.outbox_key("headers", &format!("{{ {header} }}"))).unwrap();
+        upgrade(&mut shop);
+        assert_next_event_has_region(&shop, "x-region");
     }
+}
+
+/// With Debezium's options, the file can name the column before the table has it.
+#[test]
+#[ignore = "slow: starts a server for each mode"]
+fn a_rolling_upgrade_places_a_column_that_is_added_later() {
+    let options =
+        [("table.fields.additional.placement", "region:header"), ("table.field.additional.missing", "ignore")];
+    for mode in MODES {
+        let mut shop = Ordinary::start(&*WALPOST, mode).unwrap();
+        shop.insert(ROUTE, "1", "1").unwrap();
+        shop.configure(|config| config.router(&options)).unwrap();
+        upgrade(&mut shop);
+        shop.sql(Role::Owner, ADD_REGION).unwrap();
+        assert_next_event_has_region(&shop, "region");
+    }
+}
+
+fn upgrade(shop: &mut Ordinary) {
+    for step in ["walpost config check", "walpost check", "WALPOST_SOURCE__URL"] {
+        shell(shop).run(&documented(shop, "upgrading", step));
+    }
+    shop.roll().unwrap();
+}
+
+#[track_caller]
+fn assert_next_event_has_region(shop: &Ordinary, header: &str) {
+    shop.insert(ROUTE, "1", "2").unwrap();
+    call(shop, "wait").assert_success();
+    assert_eq!(values(shop, ROUTE), ["1", "2"]);
+    assert_eq!(shop.consumer(ROUTE).unwrap().read_to_end(LIMIT).unwrap()[1].header(header), Some("eu"));
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn a_pipeline_without_secrets_validates_the_file_and_writes_the_migration() {
         })
         .unwrap();
         let shell = shell(&shop);
-        shell.run(&documented(&shop, "deploy", "config check"));
+        shell.run(&documented(&shop, "deploy-details", "config check"));
         let partitioned = if mode == Mode::Wal { "--partitioned" } else { "" };
         shell.run(&format!("{} {partitioned}", documented(&shop, "migrations", "V2__walpost.sql")));
         for _ in 0..2 {
