@@ -181,7 +181,8 @@ mod tests {
         assert_eq!(read("docs/runbook.md#wal-grows"), read("runbook#wal-grows"));
         assert!(read("runbook#wal-grows").unwrap().starts_with("## WAL grows"));
         assert_eq!(read("[topic_missing]"), Ok("The topic does not exist."));
-        assert!(read("../Cargo.toml").unwrap_err().to_string().contains("choose one of these: README, adopting"));
+        let refusal = read("../Cargo.toml").unwrap_err().to_string();
+        assert!(refusal.contains("choose one of these: README, SUMMARY, adopting"), "{refusal}");
     }
 
     #[test]
