@@ -31,9 +31,9 @@ fn set_router(rig: &mut Rig, options: &[(&str, &str)]) {
 
 #[test]
 #[ignore = "slow: restarts the relay many times"]
-fn the_guide_adds_a_header_in_any_order() {
-    let guide = include_str!("../../../docs/outboxes.md");
-    assert!([HEADER, IGNORE].iter().all(|(name, value)| guide.contains(&format!("{name:?} = {value:?}"))));
+fn the_reference_adds_a_header_in_any_order() {
+    let reference = include_str!("../../../docs/outbox-details.md");
+    assert!([HEADER, IGNORE].iter().all(|(name, value)| reference.contains(&format!("{name:?} = {value:?}"))));
     for mode in ["wal", "poll"] {
         for steps in [["migrate", "stop", "start"], ["stop", "migrate", "start"], ["stop", "start", "migrate"]] {
             let mut rig = stdout_rig(mode);
