@@ -76,6 +76,14 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
 async fn newness(polled: Polled<'_>, sql: &sql::Session, inspected: &Inspected) -> Result<Newness, SetupError> {
     let lacks_outbox = inspected.table.is_none();
     let has_leases = !inspected.plan.creates(&Object::Table(RelayTable::Leases));
-    let has_published = has_leases && !lacks_outbox && was_polled(sql, &polled.outbox.table).await?;
+    let has_published = has_leases && !lacks_outbox && is_known_as_polled(polled, sql).await?;
     Ok(Newness { has_published, added_tables: Vec::new(), is_first_set_up: !has_published, lacks_outbox })
+}
+
+/// Returns `false` if the role may not read the leases. `init` must go on, because it names or adds the missing grant.
+async fn is_known_as_polled(polled: Polled<'_>, sql: &sql::Session) -> Result<bool, SetupError> {
+    match was_polled(sql, &polled.outbox.table).await {
+        Err(error) if error.is_denied() => Ok(false),
+        result => Ok(result?),
+    }
 }
