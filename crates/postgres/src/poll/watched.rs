@@ -43,6 +43,14 @@ impl<'a> Watched<'a> {
         Self { session, table }
     }
 
+    /// Waits until no lock keeps the session from reading the table or a partition.
+    ///
+    /// A change of the list gives up after a second, which is too soon for walpost to report who holds the lock. A start
+    /// or a command therefore calls this first.
+    pub async fn wait_for_table(&self) -> Result<(), Error> {
+        self.session.execute_batch(&format!("SELECT FROM {} LIMIT 0", self.table.sql.table)).await
+    }
+
     /// Returns the number of listed rows that have disappeared.
     pub async fn lost(&self) -> Result<u64, Error> {
         if !RelayTable::Publisher.is_usable(self.session).await? {

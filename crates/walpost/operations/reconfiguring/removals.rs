@@ -68,7 +68,9 @@ pub(crate) async fn missing_rows(
 /// Updates the list of failed and parked rows, so that it has no row that has since been marked as sent by other means.
 pub(crate) async fn update_watched_rows(sql: &sql::Session, table: &PolledTable) -> Result<(), PostgresError> {
     if !records_removals(sql, table).await? {
-        Watched::new(sql, table).update().await?;
+        let watched = Watched::new(sql, table);
+        watched.wait_for_table().await?;
+        watched.update().await?;
     }
     Ok(())
 }
@@ -83,10 +85,12 @@ pub(crate) async fn excusing(
     if records_removals(sql, table).await? {
         return delete.await;
     }
-    Watched::new(sql, table).excuse(ids).await?;
+    let watched = Watched::new(sql, table);
+    watched.wait_for_table().await?;
+    watched.excuse(ids).await?;
     let deleted = delete.await?;
     // A relay may have listed them again in between.
-    Watched::new(sql, table).excuse(ids).await?;
+    watched.excuse(ids).await?;
     shift_limit(sql, table, deleted.cast_signed()).await?;
     Ok(deleted)
 }
