@@ -156,15 +156,24 @@ impl Pruning<'_> {
         let id = &columns.id;
         let ids = opaque(&array(self.ids.iter().copied()));
         let versions = opaque(&array(self.versions.iter().copied()));
+        // The lock has a statement of its own, so that the server never holds two plans for all partitions. A setting
+        // passes its result on, because a round trip would let a slow client keep the rows locked.
+        let lock = format!(
+            "SELECT FROM (
+                 SELECT set_config('walpost.locked_ids', ARRAY(
+                     SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED)::text, true) AS ids
+             ) AS locked WHERE ids IS NULL"
+        );
+        let locked_ids = opaque("current_setting('walpost.locked_ids')::int8[]");
         // `width_bucket` finds an ID's places in the sorted list by binary search. Several partitions can have that ID.
         // With `IN`, the server would build a hash table for each partition.
         let places = format!("width_bucket({id}::int8 - 1, {ids}) + 1 : width_bucket({id}::int8, {ids})");
         let delete = self.recorder.around(&format!(
-            "DELETE FROM {table} WHERE {version} = ANY (({versions})[{places}]) AND {id} = ANY (ARRAY(
-                 SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED))"
+            "DELETE FROM {table} WHERE {version} = ANY (({versions})[{places}]) AND {id} = ANY ({locked_ids})"
         ));
-        let statements =
-            format!("{FINISH_WITHOUT_CLIENT}; SET LOCAL lock_timeout = '1s'; {prepare_triggers}; {delete}; COMMIT");
+        let statements = format!(
+            "{FINISH_WITHOUT_CLIENT}; SET LOCAL lock_timeout = '1s'; {lock}; {prepare_triggers}; {delete}; COMMIT"
+        );
         self.session.text_row(&statements).await?.number(0)
     }
 }
