@@ -36,7 +36,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("network", 2, &["events_per_second", "peak_mb", "full_speed_ms"]),
     ("network-latency", 3, LATENCY_METRICS),
     ("cluster", 3, &["p50_ms", "p99_ms", "clients", "broker_cpu_percent", "idle_cpu_percent"]),
-    ("contracts", 10, DRAIN_METRICS),
+    ("contracts", 11, DRAIN_METRICS),
     ("deferral", 1, &["added_p99_ms", "backlog_ratio"]),
     ("database", 1, &["connections", "statements_per_second", "server_cpu_percent"]),
     ("fill", 1, &["automatic_fill_seconds", "manual_fill_seconds"]),
