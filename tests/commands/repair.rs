@@ -8,7 +8,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Postgres, Signal, Stop, shared_kafka};
 
-use crate::support::lost_slot::{assert_complete, drop_slot, publish_and_stop, stopped_on, tracking};
+use crate::support::lost_slot::{assert_complete, drop_slot, publish_and_stop, stopped_on, tracking, wait_for_horizon};
 use crate::support::rig::{LIMIT, Rig, eventually};
 use crate::support::wording;
 
@@ -80,7 +80,11 @@ fn fills_by_column_without_commit_timestamps() {
     let rig = Rig::with_tables("by_column", &["public.outbox"]);
     rig.sql("ALTER TABLE outbox ADD made timestamptz NOT NULL DEFAULT clock_timestamp()");
     rig.init();
-    publish_and_stop(&rig, rig.start_streaming(), 0);
+    let relay = rig.start_streaming();
+    rig.insert("key", 0, 10);
+    rig.assert_delivered(Repeats::Forbidden);
+    wait_for_horizon(&rig);
+    relay.stop(LIMIT).unwrap().assert_success();
     drop_slot(&rig);
     for seq in 0..5 {
         rig.insert("lost", seq, 1);

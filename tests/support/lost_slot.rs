@@ -4,7 +4,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, PostgresBuilder, shared_kafka};
 
-use crate::support::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 /// Returns a builder for a server that tracks commit timestamps.
 pub(crate) fn tracking() -> PostgresBuilder {
@@ -22,6 +22,13 @@ pub(crate) fn publish_and_stop(rig: &Rig, relay: Relay, from: i64) {
     rig.insert("key", from, 10);
     rig.assert_delivered(Repeats::Allowed);
     relay.stop(LIMIT).unwrap().assert_success();
+}
+
+/// Waits until the stored horizon has passed all rows, so that a later fill does not publish them again.
+pub(crate) fn wait_for_horizon(rig: &Rig) {
+    let has_passed =
+        "SELECT max(settled_xid) % 4294967296 > (SELECT max(xmin::text::int8) FROM outbox) FROM walpost.horizon";
+    eventually("a horizon after the rows", || rig.value(has_passed) == "t");
 }
 
 pub(crate) fn drop_slot(rig: &Rig) {

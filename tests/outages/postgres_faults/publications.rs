@@ -4,8 +4,9 @@
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
-use super::slots::{fill, resume, wait_for_horizon, while_relay_is_frozen, with_time_column};
+use super::slots::{fill, resume, while_relay_is_frozen, with_time_column};
 use super::watched::{Watched, findings};
+use crate::support::lost_slot::wait_for_horizon;
 use crate::support::rig::{LIMIT, Rig, eventually};
 use crate::support::telemetry::{value, wait_for_value, wait_until_ready};
 

@@ -9,6 +9,7 @@ use walpost_testkit::relay::{Ended, Relay, Says};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
 use super::watched::{Symptom, Watched, findings};
+use crate::support::lost_slot::wait_for_horizon;
 use crate::support::rig::{LIMIT, Rig, eventually};
 use crate::support::telemetry::{value, wait_until_ready, wait_until_unready};
 use crate::support::wording;
@@ -19,13 +20,6 @@ pub(super) fn with_time_column(label: &str) -> Rig {
     rig.sql("ALTER TABLE outbox ADD made timestamptz NOT NULL DEFAULT clock_timestamp()");
     rig.init();
     rig
-}
-
-/// Waits until the stored horizon has passed all rows, so that a later fill does not publish them again.
-pub(super) fn wait_for_horizon(rig: &Rig) {
-    let has_passed =
-        "SELECT max(settled_xid) % 4294967296 > (SELECT max(xmin::text::int8) FROM outbox) FROM walpost.horizon";
-    eventually("a horizon after the rows", || rig.value(has_passed) == "t");
 }
 
 /// Freezes the relay, terminates its walsender, runs `action`, and resumes the relay. Waits for a checkpoint first, so

@@ -6,7 +6,8 @@ use walpost_testkit::relay::Ended;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::publications::has_filters_and_schemas;
-use super::slots::{fill, fill_and_resume, wait_for_horizon};
+use super::slots::{fill, fill_and_resume};
+use crate::support::lost_slot::wait_for_horizon;
 use crate::support::rig::{LIMIT, Rig};
 use crate::support::telemetry::wait_until_ready;
 use crate::support::wording;
