@@ -5,11 +5,36 @@
 #[deprecated(note = "moved to `walpost_postgres::client::connection`")]
 pub mod connection {
     pub use crate::client::connection::*;
+    pub mod password {
+        pub mod token {
+            use std::panic::RefUnwindSafe;
+            use std::pin::Pin;
+
+            use crate::client::connection::ConnectionSettings;
+            use crate::client::connection::password::token;
+            pub use crate::client::connection::password::token::*;
+
+            type PendingToken = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+
+            #[must_use]
+            pub fn with_tokens(
+                settings: ConnectionSettings,
+                source: String,
+                get: impl Fn(TokenRequest) -> PendingToken + Send + Sync + RefUnwindSafe + 'static,
+            ) -> ConnectionSettings {
+                token::with_tokens(settings, Cloud::Aws, source, get)
+            }
+        }
+    }
 }
 
 #[deprecated(note = "moved to `walpost_postgres::dlq`")]
 pub mod dead_letter {
     pub use crate::dlq::{DlqTable as LetterStore, *};
+    pub mod deferred {
+        pub use crate::dlq::deferred::*;
+        pub use crate::dlq::released::waiting_rows;
+    }
     pub mod operator {
         pub use crate::dlq::admin::{DlqAdmin as Letters, *};
     }

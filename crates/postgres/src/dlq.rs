@@ -18,6 +18,7 @@ pub mod deferred;
 pub mod fetch;
 mod headers;
 pub mod orphaned;
+pub(crate) mod released;
 mod parked;
 mod row;
 mod statements;
