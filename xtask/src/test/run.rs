@@ -1,6 +1,7 @@
 //! Runs passes: installs their packages, compiles their programs, starts the broker and records the results.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::process::Command;
 use std::time::Instant;
 use std::{env, thread};
 
@@ -13,6 +14,7 @@ use super::program::Program;
 use super::results::Results;
 use super::suite::Suite;
 use crate::cargo::{run_cargo, target_directory};
+use crate::files::output_of;
 use crate::interrupt;
 use crate::packages::{install_or_warn, install_packages};
 use crate::summary::{Failure, Summary};
@@ -181,8 +183,26 @@ pub(super) fn needs_release_binary(batch: &Batch<'_>) -> Result<bool> {
     Ok(batch.tests.intersection(&slow).any(|test| measures_memory(batch.program, test)))
 }
 
-/// Builds the binary that `cargo install` would, unless the caller has named another, and returns its path.
+/// Returns the path of the binary whose memory the tests measure, and removes it from the page cache.
 pub(super) fn release_binary() -> Result<OsString> {
+    let program = named_or_built_binary()?;
+    evict_from_page_cache(&program)?;
+    Ok(program)
+}
+
+/// Linux caches a newly written file in large blocks, and maps a whole block when a process touches one of its pages.
+/// Several megabytes of unused code would then count as resident, but only in the first run after a build.
+fn evict_from_page_cache(program: &OsStr) -> Result<()> {
+    // The kernel cannot evict pages that it has not written yet.
+    output_of(Command::new("sync").arg(program))?;
+    let mut input = OsString::from("if=");
+    input.push(program);
+    output_of(Command::new("dd").arg(input).args(["iflag=nocache", "count=0"]))?;
+    Ok(())
+}
+
+/// Builds the binary that `cargo install` would, unless the caller has named another, and returns its path.
+fn named_or_built_binary() -> Result<OsString> {
     if let Some(program) = env::var_os(RELEASE_VARIABLE).or_else(|| env::var_os(BINARY_VARIABLE)) {
         return Ok(program);
     }
