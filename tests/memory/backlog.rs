@@ -11,6 +11,7 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Kafka, shared_postgres, wait_until};
 
 use super::{MB, assert_peak_within, base_bytes, planned_bytes, stated, use_release_binary};
+use crate::support::cpus::reserve_all_cpus;
 use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually};
 
 /// Rows in the large transaction. Together they exceed twice the bound.
@@ -65,6 +66,8 @@ fn insert_small_transactions(rig: &Rig) {
 #[ignore = "slow: needs the release binary"]
 fn backlog_of_small_transactions_stays_within_the_bound() {
     let mut rig = Rig::ready("memory_small", &["public.outbox"]);
+    // Another test's load would make the shared broker a slow one, which has its own bound and the next test.
+    reserve_all_cpus();
     use_release_binary(&mut rig);
     insert_small_transactions(&rig);
     let bound = stated("| Small transactions, a few Kafka partitions | {} MB") * MB;
