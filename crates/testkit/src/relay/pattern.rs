@@ -10,7 +10,8 @@ pub trait Says {
     /// - `[slot_busy]` matches that code, in a message or in the `code` field of a text or JSON log event.
     /// - `[slot_busy] … orders … 42` matches one message that has the code, and the other parts in order as whole
     ///   words. A message is one line, together with any `cause:` and `hint:` lines that follow it.
-    /// - Any other pattern matches as a substring.
+    /// - Any other pattern matches as a substring, but not as part of a longer number: `0 rows` does not match
+    ///   `20 rows`.
     fn says(&self, pattern: &str) -> bool;
 
     /// Returns the number of lines that match the pattern.
@@ -23,7 +24,7 @@ impl Says for str {
         if pattern.contains(GAP) {
             return text.lines().any(|line| has_parts(line, pattern));
         }
-        code_in(pattern).map_or_else(|| text.contains(pattern), |code| has_code(self, code))
+        code_in(pattern).map_or_else(|| has_text(&text, pattern), |code| has_code(self, code))
     }
 
     fn count_lines(&self, pattern: &str) -> usize {
@@ -67,6 +68,17 @@ fn has_code(text: &str, code: &str) -> bool {
         .any(|form| text.contains(form))
 }
 
+/// Returns whether the text contains the pattern at a place where it does not cut a number in two.
+fn has_text(text: &str, pattern: &str) -> bool {
+    let is_digit = |character: char| character.is_ascii_digit();
+    let joins = |left: &str, right: &str| left.ends_with(is_digit) && right.starts_with(is_digit);
+    text.match_indices(pattern).any(|(at, _)| {
+        let (before, rest) = text.split_at(at);
+        let (_, after) = rest.split_at(pattern.len());
+        !joins(before, pattern) && !joins(pattern, after)
+    })
+}
+
 fn has_parts(line: &str, pattern: &str) -> bool {
     let mut rest = line;
     pattern.split(GAP).all(|part| match code_in(part) {
@@ -101,6 +113,18 @@ mod tests {
     fn detects_message_without_code() {
         assert!(lacks_code("error: text") && lacks_code("2000-01-01T00:00:00Z  WARN walpost::journal: text"));
         assert!(!lacks_code("error: [usage] text") && !lacks_code("slot:  text"));
+    }
+
+    #[test]
+    fn plain_pattern_matches_whole_numbers() {
+        let text = "20 rows to remove, answered 503";
+        for pattern in ["20 rows", "answered 503", "ows to rem"] {
+            assert!(text.says(pattern), "{pattern}");
+        }
+        for pattern in ["0 rows", "answered 50"] {
+            assert!(!text.says(pattern), "{pattern}");
+        }
+        assert!("20 rows, then 0 rows".says("0 rows"));
     }
 
     #[test]
