@@ -123,7 +123,7 @@ fn usage_errors_go_to_stderr_and_exit_with_2() {
         (&["dlq", "show", "abc"], "walpost dlq list"),
         (&["config", "check", "walpost.toml"], "-c walpost.toml"),
         (&["import", "debezium", "a.json", "-c", "walpost.toml"], "--checkpoint"),
-        (&["dlq", "list", "--state", "gone"], "[possible values: failed, waiting, replay, drop, sent, dropped]"),
+        (&["dlq", "list", "--state", "gone"], "[possible values: failed, unmarked, replay, drop, sent, dropped]"),
         (&["dlq", "list", "--since", "yesterday"], "90s, 30m, 2h, 7d"),
         (&["dlq", "list", "--outbox", "a.b.c"], "a.b.c … schema.table"),
     ];

@@ -98,6 +98,7 @@ fn filters_work_alone_and_combined() {
         (&["--state", "failed"], &[1, 4, 7]),
         (&["--state", "failed,sent", "--limit", "2"], &[1, 3]),
         (&["--state", "failed,waiting"], &[1, 2, 4, 5, 7]),
+        (&["--state", "failed,unmarked"], &[1, 2, 4, 5, 7]),
         (&["--state", "failed", "--cause", "parked"], &[]),
         (&["--since", "1h"], &[4, 5, 6, 7]),
         (&["--until", &now], &[1, 2]),
@@ -109,12 +110,48 @@ fn filters_work_alone_and_combined() {
     }
 }
 
+/// Returns two queues in which entry 4 is deferred.
+fn with_a_deferred_row(name: &str) -> TableFixture {
+    let mut fixture = TableFixture::new(name);
+    two_queues(&mut fixture);
+    let reason = r#"[row_deferred] the topic "orders" is closed: missing"#;
+    let defer = format!("UPDATE walpost.dead_letter SET reason = '{reason}' WHERE id = 4");
+    fixture.database.psql(&defer).unwrap();
+    fixture
+}
+
+#[test]
+fn drop_warns_only_if_it_selects_a_deferred_row() {
+    let fixture = with_a_deferred_row("drops_deferred");
+    let cases: [(&[&str], bool); 7] = [
+        (&["--all"], true),
+        (&["--all", "--limit", "4"], true),
+        (&["--all", "--limit", "3"], false),
+        (&["--reason", "closed"], true),
+        (&["--state", "failed"], false),
+        (&["--id", "1"], false),
+        (&["--id", "4", "--yes"], true),
+    ];
+    for (options, is_warned) in cases {
+        let dropped = fixture.dlq(&[&["drop"], options].concat());
+        dropped.assert_success();
+        assert_eq!(dropped.output.says("[dlq_drops_deferred]"), is_warned, "{options:?}: {}", dropped.output);
+    }
+}
+
+#[test]
+fn closed_topic_is_shown_as_topic_and_stored_as_route() {
+    let fixture = with_a_deferred_row("cause_topic");
+    for cause in ["topic", "route"] {
+        assert_eq!(matching_ids(&fixture, &["--cause", cause]), [4], "{cause}");
+    }
+    fixture.dlq(&["show", "4"]).assert_said(0, &["topic: [row_deferred]"]);
+    fixture.dlq(&["list", "--id", "4", "--json"]).assert_said(0, &[r#""cause":"route""#]);
+}
+
 #[test]
 fn state_failed_selects_no_parked_or_deferred_row() {
-    let mut fixture = TableFixture::new("state_failed");
-    two_queues(&mut fixture);
-    let defer = r#"UPDATE walpost.dead_letter SET reason = '[row_deferred] the topic "orders" is closed: missing'"#;
-    fixture.database.psql(&format!("{defer} WHERE id = 4")).unwrap();
+    let fixture = with_a_deferred_row("state_failed");
     assert_eq!(matching_ids(&fixture, &["--state", "failed"]), [1, 6]);
     fixture.dlq(&["drop", "--state", "failed", "--key", "b", "--yes"]).assert_said(0, &["[dlq_no_match]"]);
     fixture.dlq(&["drop", "--state", "failed", "--yes"]).assert_said(0, &[&wording::marked(2)]);
@@ -221,7 +258,7 @@ fn accepts_any_key_and_rejects_invalid_filters() {
     fixture.dlq(&["unmark", "--id", "1", "--state", "waiting", "--yes"]).assert_said(0, &["[dlq_unchanged]"]);
     fixture.add(&[dead_letter(20, "new\nline", Cause::Parked)]);
     let dropped = fixture.dlq(&["drop", "--id", "4"]);
-    dropped.assert_said(0, &[r"walpost dlq drop --state waiting,replay --outbox public.outbox --key $'new\nline'"]);
+    dropped.assert_said(0, &[r"walpost dlq drop --state unmarked,replay --outbox public.outbox --key $'new\nline'"]);
 }
 
 #[test]
@@ -263,7 +300,7 @@ fn replay_includes_parked_entries_and_reports_earlier_unmarked_ones() {
 fn drop_reports_which_parked_entries_follow_and_how_to_drop_them() {
     let mut fixture = TableFixture::new("drop");
     two_queues(&mut fixture);
-    let all_of_a = "walpost dlq drop --state waiting,replay --outbox public.outbox --key a";
+    let all_of_a = "walpost dlq drop --state unmarked,replay --outbox public.outbox --key a";
     let words = [&wording::would_drop(1), "[dlq_parked_follow] … 2", all_of_a];
     fixture.dlq(&["drop", "--id", "1"]).assert_said(0, &words);
     fixture.dlq(&["drop", "--id", "4"]).assert_said(0, &["[dlq_parked_follow] … 1"]);
@@ -276,7 +313,7 @@ fn drop_reports_which_parked_entries_follow_and_how_to_drop_them() {
     let words = [
         "[dlq_parked_follow] … 2",
         "[dlq_parked_remain] … 2",
-        "walpost dlq list --state waiting --outbox public.outbox --key a",
+        "walpost dlq list --state unmarked --outbox public.outbox --key a",
     ];
     fixture.dlq(&["drop", "--id", "1"]).assert_said(0, &words);
     let both = fixture.dlq(&["drop", "--id", "1,7"]);

@@ -205,7 +205,7 @@ fn dropped_entry_is_never_sent_and_parked_entries_follow() {
     wait_for_open(&rig, 4);
     assert_eq!(delivered(&rig, "a"), Vec::<i64>::new());
     let first_id = rig.value("SELECT min(id) FROM walpost.dead_letter");
-    let words = [&wording::marked(1), "[dlq_parked_follow] … 3", "dlq drop --state waiting,replay"];
+    let words = [&wording::marked(1), "[dlq_parked_follow] … 3", "dlq drop --state unmarked,replay"];
     rig.call(&["dlq", "drop", "--id", &first_id, "--yes"]).assert_said(0, &words);
     wait_for_delivered(&rig, "a", &[1, 2, 3]);
     wait_for_open(&rig, 0);

@@ -5,6 +5,7 @@ mod erase;
 use std::str::FromStr;
 use std::time::Duration;
 
+use clap::builder::PossibleValue;
 use clap::{Arg, Args, Subcommand, ValueEnum};
 use walpost_core::dlq::admin::{CauseKind, Filter, Mark, State, TimeBound};
 use walpost_core::table::TableName;
@@ -35,8 +36,8 @@ Examples:
 fn state_help(default: &str) -> impl FnOnce(Arg) -> Arg {
     let help = format!("In this state [default: {default}]");
     let long_help = format!(
-        "Filter by state; failed selects the events that need a decision, and waiting, the stored state, also the \
-         parked and deferred ones [default: {default}]"
+        "Filter by state; failed selects the events that need a decision, and unmarked, which is stored as waiting, \
+         also the parked and deferred ones [default: {default}]"
     );
     move |state| state.help(help).long_help(long_help)
 }
@@ -77,7 +78,7 @@ pub(super) enum Dlq {
     /// List dead letters
     #[command(
         after_long_help = LIST_EXAMPLES,
-        mut_arg("state", state_help("waiting, replay and drop")),
+        mut_arg("state", state_help("unmarked, replay and drop")),
         mut_arg("limit", list_limit_help)
     )]
     List(List),
@@ -87,14 +88,14 @@ pub(super) enum Dlq {
     ///
     /// Marks dead letters for replay, and the running relay publishes them in order. Rows that are parked behind them
     /// with the same key follow automatically. Without --yes, the command only shows a preview.
-    #[command(after_long_help = REPLAY_EXAMPLES, mut_arg("state", state_help("waiting")))]
+    #[command(after_long_help = REPLAY_EXAMPLES, mut_arg("state", state_help("unmarked")))]
     Replay(Replay),
     /// Drop dead letters, so that they are never published
     ///
     /// Marks dead letters to be dropped. The relay then publishes the rows that are parked behind them, unless you drop
     /// those too, for example with --key. Without --yes, the command only shows a preview.
     /// In poll mode, it deletes the outbox rows.
-    #[command(mut_arg("state", state_help("waiting; with --id or --key also replay")))]
+    #[command(mut_arg("state", state_help("unmarked; with --id or --key also replay")))]
     Drop(Marking),
     /// Cancel replay or drop requests that the relay has not processed yet
     ///
@@ -179,7 +180,7 @@ struct FilterArgs {
     /// Filter by text in the reason
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_substring)]
     reason: Option<String>,
-    /// Filter by cause; route stands for a closed topic
+    /// Filter by cause; topic stands for a closed topic, and is stored as route
     #[arg(long, value_delimiter = ',', ignore_case = true)]
     cause: Vec<ColumnValue<CauseKind>>,
     /// Filter by state
@@ -206,7 +207,7 @@ impl Dlq {
         }
     }
 
-    /// Whether `--state` has `failed` without `waiting`, which would include it.
+    /// Whether `--state` has `failed` without `unmarked`, which would include it.
     pub(super) fn selects_only_failed(&self) -> bool {
         let filters = match self {
             Self::List(list) => &list.filters,
@@ -323,12 +324,13 @@ impl ValueEnum for StateArg {
         ]
     }
 
-    fn to_possible_value(&self) -> Option<clap::builder::PossibleValue> {
-        let word = match self {
-            Self::Failed => "failed",
-            Self::Stored(state) => state.word(),
-        };
-        Some(clap::builder::PossibleValue::new(word))
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(match self {
+            Self::Failed => PossibleValue::new("failed"),
+            // Everywhere else, a waiting event is one that goes out by itself.
+            Self::Stored(State::Waiting) => PossibleValue::new("unmarked").alias(State::Waiting.word()),
+            Self::Stored(state) => PossibleValue::new(state.word()),
+        })
     }
 }
 
@@ -343,8 +345,9 @@ impl ValueEnum for ColumnValue<CauseKind> {
         &ALL
     }
 
-    fn to_possible_value(&self) -> Option<clap::builder::PossibleValue> {
-        Some(clap::builder::PossibleValue::new(self.0.word()))
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        let stored = self.0.word();
+        Some(PossibleValue::new(commands::shown_cause(stored)).alias(stored))
     }
 }
 

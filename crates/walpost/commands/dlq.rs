@@ -4,6 +4,7 @@
 //! effect only while a relay is running.
 
 mod audit;
+mod deferred;
 pub(crate) mod erase;
 mod json;
 mod masking;
@@ -17,6 +18,7 @@ use std::io::IsTerminal as _;
 
 pub(super) use json::line as json_line;
 pub(super) use show::text_or_hex;
+pub(crate) use table::shown_cause;
 pub(super) use table::{age, printable, printable_line};
 use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, State, TimeBound, Unreadable};
 use walpost_core::dlq::{DeadLetter, deferral};
@@ -400,7 +402,10 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
         return Ok(Exit::Success);
     }
     // Compute the hints before marking, because the relay may send or drop the dead letters immediately.
-    let hints = hints(admin, &affected, mark, keeps_order).await?;
+    let mut hints = hints(admin, &affected, mark, keeps_order).await?;
+    if mark == Mark::Drop {
+        hints.extend(deferred::drop_warning(admin, &selection.filter).await?);
+    }
     if !is_meant {
         report!("would {}, in {}:", describe_action(mark, count), super::counted(affected.len() as u64, "key"));
         table::affected(affected.get(..PREVIEW_KEYS).unwrap_or(&affected)).iter().for_each(|line| say!("{line}"));
@@ -469,7 +474,7 @@ async fn hints(
         let text = "[dlq_unmarked_in_front] earlier dead letters with the same key are not marked, and block \
                     these; to list them, run: ";
         let options = queue::options(admin, affected).await?;
-        hints.push(Hint::new(text).walpost(format!("dlq list --state waiting {options}")));
+        hints.push(Hint::new(text).walpost(format!("dlq list --state unmarked {options}")));
     }
     let count = |of: fn(&Affected) -> i64| affected.iter().map(of).sum::<i64>();
     if let Some(affected) = first(|affected| affected.following > 0).filter(|_| mark == Mark::Drop) {
@@ -479,7 +484,7 @@ async fn hints(
             counted(count(|affected| affected.following))
         );
         let options = queue::options(admin, affected).await?;
-        hints.push(Hint::new(text).walpost(format!("dlq drop --state waiting,replay {options}")));
+        hints.push(Hint::new(text).walpost(format!("dlq drop --state unmarked,replay {options}")));
     }
     if let Some(affected) = first(|affected| affected.staying > 0).filter(|_| mark == Mark::Drop) {
         let text = format!(
@@ -488,7 +493,7 @@ async fn hints(
             counted(count(|affected| affected.staying))
         );
         let options = queue::options(admin, affected).await?;
-        hints.push(Hint::new(text).walpost(format!("dlq list --state waiting {options}")));
+        hints.push(Hint::new(text).walpost(format!("dlq list --state unmarked {options}")));
     }
     Ok(hints)
 }

@@ -106,6 +106,8 @@ section! {
         "Earlier dead letters of its key block the selection. Replay or drop those.";
     DLQ_CHANGED_ORDER = "dlq_changed_order":
         "A row with a corrected route or key can arrive after later events with that route and key.";
+    DLQ_DROPS_DEFERRED = "dlq_drops_deferred":
+        "The selection of `dlq drop` includes deferred events, which would go out by themselves. Use `--state failed`.";
     DLQ_PARKED_FOLLOW = "dlq_parked_follow": "Parked rows will be sent once the selection is dropped.";
     DLQ_PARKED_REMAIN = "dlq_parked_remain": "Other dead letters of the key will stay in the DLQ.";
 }

@@ -60,7 +60,7 @@ fn metadata_lines(listed: &Listed) -> Vec<Hint> {
     let mut lines = vec![
         Hint::new(format!("dlq entry:  {}", listed.id)),
         Hint::new(format!("state:      {}", name_of(listed))),
-        Hint::new(format!("cause:      {}: ", listed.cause)).append(reason),
+        Hint::new(format!("cause:      {}: ", super::table::shown_cause(&listed.cause))).append(reason),
     ];
     let details = [
         format!(

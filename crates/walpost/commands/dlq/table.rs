@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use console::Term;
 use unicode_width::UnicodeWidthChar as _;
-use walpost_core::dlq::admin::{Affected, Listed};
+use walpost_core::dlq::admin::{Affected, CauseKind, Listed};
 use walpost_core::problem::hint::{Hint, Part};
 use walpost_core::problem::text::split_hint;
 use walpost_core::rows::Name;
@@ -104,12 +104,17 @@ pub(super) fn default_reason(cause: &str) -> &'static str {
     if cause == "parked" { "behind an earlier entry with this key" } else { "no error was recorded" }
 }
 
+/// Returns what people read for a stored cause. The stored `route` means a closed topic, not the row's route.
+pub(crate) fn shown_cause(stored: &str) -> &str {
+    if stored == CauseKind::Route.word() { "topic" } else { stored }
+}
+
 fn row(entry: &Line<'_>) -> Vec<String> {
     let reason = entry.reason.unwrap_or(default_reason(entry.cause));
     vec![
         entry.id.to_string(),
         entry.state.to_string(),
-        entry.cause.to_owned(),
+        shown_cause(entry.cause).to_owned(),
         entry.age.map_or("-".to_owned(), age),
         entry.attempts.to_string(),
         cut(&printable(&entry.outbox.to_string()), NAME_WIDTH),

@@ -22,7 +22,7 @@ pub(super) fn parked_limit_error(bytes: u64, uncommitted_writes: u64, limit: u64
         format!(
             "[dlq_parked_limit] delivery is held at a row that must go to the DLQ: dead_letter.parked_bytes is \
              {limit} and parked or deferred rows already use {bytes} bytes; list them with {}, and open their topics, \
-             replay or drop them, or raise dead_letter.parked_bytes{}",
+             replay or drop the failed events before them, or raise dead_letter.parked_bytes{}",
             command("dlq list"),
             uncommitted_hint(uncommitted_writes)
         ),

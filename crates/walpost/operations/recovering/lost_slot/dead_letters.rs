@@ -31,7 +31,7 @@ pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<Hint>, Co
             "[fill_skips_dead_letters] the fill skips any rows in the gap that belong to open or dropped dead letters \
              ({count}); to list them, run: "
         ))
-        .walpost("dlq list --state waiting,dropped")
+        .walpost("dlq list --state unmarked,dropped")
     }))
 }
 

@@ -1,0 +1,30 @@
+//! Warns before `dlq drop` discards deferred events, which share their stored state with failed ones.
+
+use walpost_core::codes;
+use walpost_core::dlq::admin::{Filter, Listed};
+use walpost_core::problem::hint::Hint;
+use walpost_core::rows::Reason;
+
+use super::PAGE;
+use crate::backends::dlq::Error;
+use crate::backends::dlq_admin::AnyDlqAdmin;
+use crate::operations::rows::dead_letters::reason_of;
+
+/// Returns a warning if the filter selects a deferred event.
+pub(super) async fn drop_warning(admin: &AnyDlqAdmin, filter: &Filter) -> Result<Option<Hint>, Error> {
+    let mut search = filter.clone();
+    // A search by reason reads few entries. It must not replace the user's own, or shift what `--limit` counts.
+    if search.reason.is_none() && search.limit.is_none() {
+        search.reason = Some(codes::ROW_DEFERRED.to_string());
+        search.limit = Some(PAGE);
+    }
+    let is_deferred = |entry: &Listed| reason_of(entry) == Reason::Deferred;
+    if !admin.list(&search, -1).await?.iter().any(is_deferred) {
+        return Ok(None);
+    }
+    let warning = Hint::new(
+        "[dlq_drops_deferred] the selection includes deferred events, which have not failed and would go out by \
+         themselves; to select only the failed ones, use --state failed; to cancel a drop, run: ",
+    );
+    Ok(Some(warning.walpost("dlq unmark --state drop")))
+}
