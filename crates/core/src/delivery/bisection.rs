@@ -37,6 +37,8 @@ pub struct Bisection {
     suspect_replays: BTreeSet<DeadLetterId>,
     /// Replays that failed alone, with the error. Their dead letters stay open; only the failure remains to be stored.
     rejected_replays: BTreeMap<DeadLetterId, String>,
+    /// Replays that are known to be marked with `--changed`, and whose outcome is not stored yet.
+    changed_replays: BTreeSet<DeadLetterId>,
     pub(super) attempts: Attempts,
 }
 
@@ -116,8 +118,22 @@ impl Bisection {
     }
 
     /// Returns the error of a failed replay whose outcome is not stored yet.
-    pub(super) fn replay_error(&self, id: DeadLetterId) -> Option<&String> {
+    pub(crate) fn replay_error(&self, id: DeadLetterId) -> Option<&String> {
         self.rejected_replays.get(&id)
+    }
+
+    /// Notes that a replay is marked with `--changed`. If that is new, an earlier error was for the row's old values.
+    pub(super) fn note_changed_replay(&mut self, id: DeadLetterId) {
+        if self.changed_replays.insert(id) {
+            self.rejected_replays.remove(&id);
+        }
+    }
+
+    /// Forgets the errors of failed replays, because no dead letter is marked any more. A later mark is a new request,
+    /// whose record must be sent, because the operator may have fixed the cause.
+    pub(super) fn forget_replay_errors(&mut self) {
+        self.rejected_replays.clear();
+        self.changed_replays.clear();
     }
 
     /// Forgets a row that is settled, or will settle without being sent again.
@@ -136,6 +152,7 @@ impl Bisection {
     /// is sent alone if an operator marks it again.
     pub(super) fn forget_replay(&mut self, id: DeadLetterId, is_final: bool) {
         self.rejected_replays.remove(&id);
+        self.changed_replays.remove(&id);
         if is_final {
             self.suspect_replays.remove(&id);
         }

@@ -208,6 +208,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
         if !self.is_transactional && marked.request == Request::Drop {
             self.bisection.forget_replay(marked.id, true);
         }
+        if self.is_transactional && marked.request == Request::ReplayChanged {
+            self.bisection.note_changed_replay(marked.id);
+        }
         let failed = self.bisection.replay_error(marked.id);
         self.dlq.on_marked(marked, failed);
     }

@@ -16,6 +16,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Accepts marked dead letters. Replays that find no room stay marked in the store, which returns them again.
     pub(crate) fn replay(&mut self, marked: Vec<Marked>, now: Moment) {
         self.dlq.on_poll_result(marked.iter().map(|marked| marked.id).min());
+        if marked.is_empty() {
+            self.bisection.forget_replay_errors();
+        }
         if marked.iter().all(|marked| marked.letter.cause != Cause::Parked) {
             self.dlq.deferral.adopted.clear();
         }

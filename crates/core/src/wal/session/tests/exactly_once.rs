@@ -348,6 +348,37 @@ fn retries_failed_replay_alone_and_then_returns_it() {
     assert_eq!(third.deliver(4).poll_and_accept(), [Polled::Commit(0x2030)]);
 }
 
+/// Fails the only replay, which ends the session, and returns the next session.
+#[track_caller]
+fn after_failed_replay(mut driver: Driver, request: Request) -> Driver {
+    let polled = driver.mark(request).poll_and_accept();
+    let [Polled::Publish(ticket)] = polled[..] else { panic!("{polled:?}") };
+    let end = driver.fail(ticket, Class::Row).end();
+    driver.next_with(&end, start_with_dead_letter().inventory)
+}
+
+/// Returns a session that knows the error of a plain replay, and has not stored it yet.
+fn with_rejected_replay() -> Driver {
+    let suspecting = after_failed_replay(Driver::at(start_with_dead_letter(), settings()), Request::Replay);
+    let next = after_failed_replay(suspecting, Request::Replay);
+    assert!(next.session.dispatcher.bisection_for_next_session().replay_error(DEAD_LETTER).is_some());
+    next
+}
+
+#[test]
+fn error_of_a_cancelled_replay_does_not_fail_a_later_one() {
+    let mut driver = with_rejected_replay();
+    driver.session.replay(Vec::new());
+    assert_eq!(driver.mark(Request::Replay).poll_and_accept(), publications([2]));
+}
+
+#[test]
+fn changed_row_is_sent_once_although_its_old_values_were_rejected() {
+    let mut driver = after_failed_replay(with_rejected_replay(), Request::ReplayChanged);
+    let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned("it failed".to_owned()));
+    assert_eq!(driver.mark(Request::ReplayChanged).poll_and_accept(), [returned, Polled::Commit(START)]);
+}
+
 #[test]
 fn pipelines_replays_of_a_key_and_stops_after_a_returned_one() {
     let mut inventory = Inventory { letters: 2, roots: 2, ..start_with_dead_letter().inventory };
