@@ -34,7 +34,7 @@ Examples:
 
 /// Adds the command's default to the help of `--state`.
 fn state_help(default: &str) -> impl FnOnce(Arg) -> Arg {
-    let help = format!("In this state [default: {default}]");
+    let help = format!("By state [default: {default}]");
     let long_help = format!(
         "Filter by state; failed selects the events that need a decision, and unmarked, which is stored as waiting, \
          also the parked and deferred ones [default: {default}]"
@@ -180,8 +180,9 @@ struct FilterArgs {
     /// Filter by text in the reason
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_substring)]
     reason: Option<String>,
-    /// Filter by cause; topic stands for a closed topic, and is stored as route
+    /// Filter by cause
     #[arg(long, value_delimiter = ',', ignore_case = true)]
+    #[arg(long_help = "Filter by cause; topic stands for a closed topic, and is stored as route")]
     cause: Vec<ColumnValue<CauseKind>>,
     /// Filter by state
     #[arg(long, value_delimiter = ',', ignore_case = true)]
