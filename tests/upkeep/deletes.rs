@@ -183,22 +183,6 @@ fn a_killed_prune_and_an_erased_dead_letter_excuse_no_delete() {
     await_unexplained(&rig, 3);
 }
 
-#[test]
-fn the_warning_about_kept_rows_ends_soon_after_their_removal() {
-    let (mut rig, _) = events_rig("deletes_kept");
-    insert(&rig, "before the slot", 1, "9 days");
-    rig.init();
-    rig.configure(|config| config.set("retention", "older_than", "'7d'").set("http", "listen", "'127.0.0.1:0'"));
-    let relay = rig.start_streaming();
-    let warns = || metric(&relay, "walpost_findings", &[("code", "prune_keeps_rows")]) > Some(0.0);
-    eventually("the warning", warns);
-    eventually("the removal", || {
-        call(&rig, "prune --older-than 7d --include-unproven --yes").assert_success();
-        rig.value("SELECT count(*) FROM events") == "0"
-    });
-    eventually("the end of the warning", || !warns());
-}
-
 /// The entry is written out as version 0.5.0 stores it. Never adapt it to a later format.
 #[test]
 fn stored_entry_of_a_prune_counts_by_its_oid_and_without_its_dropped_rows() {

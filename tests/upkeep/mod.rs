@@ -8,6 +8,7 @@ mod erased;
 mod fill;
 mod filters;
 mod gaps;
+mod kept;
 mod moves;
 mod old_age;
 mod promotion;

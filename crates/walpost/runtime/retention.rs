@@ -55,11 +55,14 @@ async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
     let mut warnings = Warnings::default();
     loop {
         background::await_active(status).await;
+        let mut operations_before = None;
         let work = async {
-            match Polled::of(settings) {
-                Some(polled) => polled_round(polled, request).await,
-                None => round(settings, status, request, &mut warnings).await,
+            if let Some(polled) = Polled::of(settings) {
+                return polled_round(polled, request).await;
             }
+            // This must precede the round, because an operator may remove rows that the round has already counted.
+            operations_before = finished_operations(settings).await.ok();
+            round(settings, status, request, &mut warnings).await
         };
         if let Err(error) = long_reads::yielding(settings.connection(), work).await {
             warnings.failed(SUBJECT, &error.into());
@@ -67,29 +70,30 @@ async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
         warnings.end_round(settings.retention().interval);
         tokio::select! {
             () = sleep(warnings.pause(settings.retention().interval)) => {}
-            () = next_operation(settings), if warnings.keeps_rows() => {}
+            () = next_operation(settings, operations_before), if warnings.keeps_rows() => {}
         }
     }
 }
 
 /// Waits until an operator has finished a recorded operation, which may have removed the rows that the last round kept.
-async fn next_operation(settings: &Settings) {
-    let before = last_operation(settings).await.unwrap_or_default();
+///
+/// `before` is the number of finished operations at the start of that round, if it could be read.
+async fn next_operation(settings: &Settings, before: Option<i64>) {
     loop {
         sleep(HISTORY_INTERVAL).await;
         // The next round reports a database that fails.
-        if last_operation(settings).await.is_ok_and(|last| last > before) {
+        if finished_operations(settings).await.is_ok_and(|count| Some(count) != before) {
             return;
         }
     }
 }
 
-async fn last_operation(settings: &Settings) -> Result<Option<i64>, PostgresError> {
+async fn finished_operations(settings: &Settings) -> Result<i64, PostgresError> {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     if !RelayTable::History.is_usable(&sql).await? {
-        return Ok(None);
+        return Ok(0);
     }
-    history::last_finished(&sql).await
+    history::count_finished(&sql).await
 }
 
 async fn polled_round(polled: Polled<'_>, request: Request<'_>) -> Result<(), SetupError> {

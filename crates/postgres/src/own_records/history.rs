@@ -137,9 +137,9 @@ pub async fn with_events(
     session.query(&query, &[&relay, &operations]).await?.iter().map(entry).collect()
 }
 
-/// Returns the highest ID of a finished operation.
-pub async fn last_finished(session: &Session) -> Result<Option<i64>, Error> {
-    session.query_value("SELECT max(id) FROM walpost.history WHERE finished_at IS NOT NULL", &[]).await
+/// Returns the number of finished operations. Unlike their highest ID, it also grows when an earlier one finishes last.
+pub async fn count_finished(session: &Session) -> Result<i64, Error> {
+    session.query_value("SELECT count(*) FROM walpost.history WHERE finished_at IS NOT NULL", &[]).await
 }
 
 /// Returns the progress of a relay's unfinished operation.
