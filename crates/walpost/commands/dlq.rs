@@ -404,7 +404,7 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
     // Compute the hints before marking, because the relay may send or drop the dead letters immediately.
     let mut hints = hints(admin, &affected, mark, keeps_order).await?;
     if mark == Mark::Drop {
-        hints.extend(deferred::drop_warning(admin, &selection.filter).await?);
+        hints.extend(deferred::drop_warning(admin, &selection.filter, is_meant).await?);
     }
     if !is_meant {
         report!("would {}, in {}:", describe_action(mark, count), super::counted(affected.len() as u64, "key"));

@@ -99,6 +99,27 @@ fn deferred_rows_can_be_dropped_and_erased_while_their_route_is_closed() {
 }
 
 #[test]
+fn the_commands_in_the_warning_of_a_drop_save_the_deferred_rows_and_their_followers() {
+    let (shop, receiver) = open();
+    write_late(&shop, "k", &["1", "2", "3"]);
+    shop.rig.catch_up();
+    await_open(&shop, 3);
+    let preview = shop.call("dlq drop --all");
+    preview.assert_said(0, &["[dlq_drops_deferred]"]);
+    assert!(!preview.output.contains("dlq unmark"), "a preview has nothing to cancel: {}", preview.output);
+
+    let dropped = shop.call("dlq drop --all --yes");
+    for command in ["dlq unmark --state drop --yes", "dlq replay --cause parked --yes"] {
+        dropped.assert_said(0, &["[dlq_drops_deferred]", command]);
+        shop.call(command).assert_success();
+    }
+    receiver.create_topic(LATE).unwrap();
+    let _relay = shop.rig.start();
+    expect_late(&receiver, &["1", "2", "3"]);
+    await_open(&shop, 0);
+}
+
+#[test]
 fn new_type_in_an_address_is_a_route_of_its_own() {
     let (mut shop, receiver) = open();
     shop.set("sink.webhook", "url", &format!("'http://127.0.0.1:{}/outbox.event.{{type}}'", receiver.port()));
