@@ -1,4 +1,4 @@
-//! The relay's warning about expired rows ends soon after an operator has removed them, and not only in the next round.
+//! The relay's warning about expired rows lasts as long as they do, and not until the next round.
 
 use walpost_testkit::relay::Relay;
 
@@ -65,4 +65,30 @@ fn the_warning_ends_after_an_operation_that_started_before_the_last_finished_one
     eventually("the warning", || warns(&relay));
     rig.sql("DELETE FROM events; UPDATE walpost.history SET events = 1, finished_at = now() WHERE operation = 'prune'");
     eventually("the end of the warning", || !warns(&relay));
+}
+
+#[test]
+fn a_round_that_a_reconnect_interrupts_keeps_the_warning_and_is_repeated() {
+    let rig = with_an_unproven_row("kept_interrupted");
+    rig.init();
+    let relay = rig.start_streaming();
+    relay.wait_for_log("[prune_keeps_rows]", LIMIT).unwrap();
+    let rounds = || relay.log().matches("retention is waiting for the checkpoint").count();
+    let earlier_rounds = rounds();
+    // The finished operation starts a round, which has to wait because the lock holds back the checkpoint.
+    while_locked(&rig.database, "LOCK TABLE walpost.checkpoint", || {
+        insert(&rig, "new", 1, "0");
+        rig.sql(
+            "INSERT INTO walpost.history (format_version, relay, operator, operation, subject, finished_at)
+             VALUES (1, '', '', 'dlq drop', '', now())",
+        );
+        eventually("another round", || rounds() > earlier_rounds);
+        rig.sql(
+            "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE database = current_database()",
+        );
+        relay.wait_for_log("retention will repeat its round", LIMIT).unwrap();
+        assert!(warns(&relay));
+    });
+    eventually("the repeated round", || rounds() > earlier_rounds + 1);
+    assert!(warns(&relay));
 }

@@ -42,6 +42,15 @@ const HISTORY_INTERVAL: Duration = Duration::from_secs(15);
 /// The subject of a failure that concerns no single table.
 const SUBJECT: &str = "retention";
 
+/// How a round has ended, unless it failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Round {
+    /// Its findings replace those of the previous round.
+    Finished,
+    /// The relay stopped streaming before the round had looked at any table.
+    Interrupted,
+}
+
 /// Starts the thread, if `retention.older_than` is set.
 pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), CommandError> {
     let Some(older_than) = settings.retention().older_than else { return Ok(()) };
@@ -58,14 +67,20 @@ async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
         let mut operations_before = None;
         let work = async {
             if let Some(polled) = Polled::of(settings) {
-                return polled_round(polled, request).await;
+                polled_round(polled, request).await?;
+                return Ok(Round::Finished);
             }
             // This must precede the round, because an operator may remove rows that the round has already counted.
             operations_before = finished_operations(settings).await.ok();
             round(settings, status, request, &mut warnings).await
         };
-        if let Err(error) = long_reads::yielding(settings.connection(), work).await {
-            warnings.failed(SUBJECT, &error.into());
+        match long_reads::yielding(settings.connection(), work).await {
+            Ok(Round::Finished) => {}
+            Ok(Round::Interrupted) => {
+                tracing::debug!("retention will repeat its round once the relay streams again");
+                continue;
+            }
+            Err(error) => warnings.failed(SUBJECT, &error.into()),
         }
         warnings.end_round(settings.retention().interval);
         tokio::select! {
@@ -112,18 +127,18 @@ async fn round(
     status: &SharedStatus,
     request: Request<'_>,
     warnings: &mut Warnings,
-) -> Result<(), SetupError> {
+) -> Result<Round, SetupError> {
     let connection = settings.connection();
     let mut sql = sql::Session::connect(connection, sql::BULK_TIMEOUT).await?;
     sql.require_own_backend("a prune")?;
-    let Some(settled) = await_settled(&sql, settings, status).await? else { return Ok(()) };
+    let Some(settled) = await_settled(&sql, settings, status).await? else { return Ok(Round::Interrupted) };
     let counters =
         changes::await_counters(&sql, settings, || tracing::debug!("retention is waiting for a transaction"));
     match timeout(warnings.patience(), counters).await {
         Ok(awaited) => awaited?,
         Err(Elapsed { .. }) => {
             warnings.transaction_is_open();
-            return Ok(());
+            return Ok(Round::Finished);
         }
     }
     warnings.follow_horizon(settled.confirmed.horizon);
@@ -155,7 +170,7 @@ async fn round(
         }
     }
     status.measurements().kept_rows = Some(kept);
-    Ok(())
+    Ok(Round::Finished)
 }
 
 /// Prunes one outbox, and counts the expired rows that remain.
@@ -182,6 +197,7 @@ async fn await_settled(
     status: &SharedStatus,
 ) -> Result<Option<Settled>, SetupError> {
     let sample = horizon::sample(sql).await?;
+    tracing::debug!(position = %sample.position, "retention is waiting for the checkpoint");
     let dead_letters = loop {
         match status.durable() {
             None => return Ok(None),
