@@ -404,7 +404,7 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
     // Compute the hints before marking, because the relay may send or drop the dead letters immediately.
     let mut hints = hints(admin, &affected, mark, keeps_order).await?;
     if mark == Mark::Drop {
-        hints.extend(deferred::drop_warning(admin, &selection.filter, is_meant).await?);
+        hints.extend(deferred::drop_warning(admin, &selection.filter).await?);
     }
     if !is_meant {
         report!("would {}, in {}:", describe_action(mark, count), super::counted(affected.len() as u64, "key"));
@@ -447,8 +447,8 @@ fn describe_result(mark: Mark, count: i64) -> Hint {
         ))
         .walpost("dlq list --state drop"),
         Mark::Nothing => Hint::new(format!(
-            "{entries} unmarked\nthey and the events parked behind them stay in the DLQ until you mark them again; to \
-             see any that the relay had already sent or dropped, run: "
+            "{entries} unmarked\nfailed and parked events stay in the DLQ until you mark them again, but the relay \
+             finishes any that it has begun to send or drop; to see those, run: "
         ))
         .walpost("dlq list --state sent,dropped"),
     }

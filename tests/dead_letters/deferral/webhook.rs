@@ -98,25 +98,22 @@ fn deferred_rows_can_be_dropped_and_erased_while_their_route_is_closed() {
     expect_late(&receiver, &["2", "4"]);
 }
 
+/// These are the steps under "Cancelled requests" in `docs/dlq-details.md`.
 #[test]
-fn the_commands_in_the_warning_of_a_drop_save_the_deferred_rows_and_their_followers() {
+fn cancelled_drop_saves_the_deferred_rows_of_its_key_and_leaves_other_drops() {
     let (shop, receiver) = open();
     write_late(&shop, "k", &["1", "2", "3"]);
+    write_late(&shop, "other", &["4", "5"]);
     shop.rig.catch_up();
-    await_open(&shop, 3);
-    let preview = shop.call("dlq drop --all");
-    preview.assert_said(0, &["[dlq_drops_deferred]"]);
-    assert!(!preview.output.contains("dlq unmark"), "a preview has nothing to cancel: {}", preview.output);
+    await_open(&shop, 5);
+    shop.call("dlq drop --all --yes").assert_said(0, &["[dlq_drops_deferred]"]);
+    shop.call("dlq replay --key k --state drop --cause parked --yes").assert_success();
+    shop.call("dlq unmark --key k --state drop --yes").assert_success();
 
-    let dropped = shop.call("dlq drop --all --yes");
-    for command in ["dlq unmark --state drop --yes", "dlq replay --cause parked --yes"] {
-        dropped.assert_said(0, &["[dlq_drops_deferred]", command]);
-        shop.call(command).assert_success();
-    }
     receiver.create_topic(LATE).unwrap();
     let _relay = shop.rig.start();
-    expect_late(&receiver, &["1", "2", "3"]);
     await_open(&shop, 0);
+    expect_late(&receiver, &["1", "2", "3"]);
 }
 
 #[test]

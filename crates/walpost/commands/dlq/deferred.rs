@@ -10,8 +10,8 @@ use crate::backends::dlq::Error;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::operations::rows::dead_letters::reason_of;
 
-/// Returns a warning if the filter selects a deferred event. `is_meant` is false for a preview.
-pub(super) async fn drop_warning(admin: &AnyDlqAdmin, filter: &Filter, is_meant: bool) -> Result<Option<Hint>, Error> {
+/// Returns a warning if the filter selects a deferred event.
+pub(super) async fn drop_warning(admin: &AnyDlqAdmin, filter: &Filter) -> Result<Option<Hint>, Error> {
     let mut search = filter.clone();
     // A search by reason reads few entries. It must not replace the user's own, or shift what `--limit` counts.
     if search.reason.is_none() && search.limit.is_none() {
@@ -22,17 +22,9 @@ pub(super) async fn drop_warning(admin: &AnyDlqAdmin, filter: &Filter, is_meant:
     if !admin.list(&search, -1).await?.iter().any(is_deferred) {
         return Ok(None);
     }
-    let warning = Hint::new(
+    // The warning offers no way to cancel the drop, because a running relay carries it out within about a second.
+    Ok(Some(Hint::new(
         "[dlq_drops_deferred] the selection includes deferred events, which have not failed and would go out by \
          themselves; to select only the failed ones, use --state failed",
-    );
-    if !is_meant {
-        return Ok(Some(warning));
-    }
-    // An unmarked deferred event goes out by itself again, but the events that are parked behind it need a replay.
-    let cancel = Hint::new("to cancel every drop that the relay has not begun, run: ")
-        .walpost("dlq unmark --state drop --yes")
-        .also("then run: ")
-        .walpost("dlq replay --cause parked --yes");
-    Ok(Some(warning.also(cancel)))
+    )))
 }
