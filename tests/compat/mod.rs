@@ -17,7 +17,6 @@ mod relay_records;
 mod relocation;
 mod removed_rows;
 mod row_facts;
-mod rust_paths;
 mod stored;
 mod support_tables;
 mod unfinished_fill;

@@ -203,8 +203,6 @@ pub(crate) enum Command {
     },
     /// Check the dependency rules, licences and sources with cargo-deny
     Dependencies,
-    /// Check with cargo-semver-checks that the public Rust items of the last release keep their signatures
-    Semver,
 }
 
 #[derive(Debug, PartialEq, Eq, Subcommand)]

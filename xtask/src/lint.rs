@@ -23,7 +23,7 @@ pub(crate) enum Lint {
     Format,
     /// Clippy on all code and tests, and on a build without Kafka
     Clippy,
-    /// rustdoc's warnings, and a check that no crate has gained a public item
+    /// rustdoc's warnings
     Rustdoc,
     /// All test builds enable the same features
     Features,

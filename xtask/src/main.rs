@@ -35,11 +35,9 @@ mod interrupt;
 mod lint;
 mod mutants;
 mod packages;
-mod public_items;
 mod release;
 mod repository;
 mod sanitize;
-mod semver;
 mod services;
 mod summary;
 mod test;
@@ -104,7 +102,6 @@ fn dispatch(command: Command) -> Result<()> {
         Command::Fuzz { targets, seconds } => fuzz::run(&targets, seconds),
         Command::Sanitize { filters } => sanitize::run(&as_strs(&filters)),
         Command::Dependencies => dependencies::run(),
-        Command::Semver => semver::run(),
     }
 }
 

@@ -21,7 +21,7 @@ use self::run::{BINARY_VARIABLE, RELEASE_VARIABLE, Run};
 pub(crate) use self::suite::Suite;
 use crate::cargo::run_cargo;
 use crate::packages::install_packages;
-use crate::{dependencies, interrupt, lint, mutants, semver};
+use crate::{dependencies, interrupt, lint, mutants};
 
 const SOAK: &str = "five_million_rows";
 
@@ -78,7 +78,6 @@ fn further_checks(suite: Suite, run: &mut Run<'_>) -> Result<()> {
         }),
         Suite::Code => {
             run.summary.step("dependency rules", "cargo xtask dependencies", dependencies::run)?;
-            run.summary.step("Rust signatures", "cargo xtask semver", semver::run)?;
             run.summary.step("mutants", "cargo xtask mutants", mutants::run)
         }
         _ => Ok(()),

@@ -19,7 +19,7 @@ runs:
         path: |
           ~/.cache/walpost-dev
           /var/cache/walpost-dev
-        key: services-${{ runner.arch }}-${{ github.job }}-${{ inputs.suite }}-${{ hashFiles('crates/testkit/src/servers/**', 'xtask/src/semver.rs', 'xtask/src/dependencies.rs') }}
+        key: services-${{ runner.arch }}-${{ github.job }}-${{ inputs.suite }}-${{ hashFiles('crates/testkit/src/servers/**', 'xtask/src/dependencies.rs') }}
     - uses: Swatinem/rust-cache@v2.9.2
       if: github.ref_type != 'tag'
       with:

@@ -84,7 +84,7 @@ pub(crate) use process::{run, tail};
 pub use prometheus::Prometheus;
 #[cfg(feature = "clients")]
 pub use registry::{Apicurio, Outage, Schema, StubRegistry};
-pub use releases::{export_commit, released_binary};
+pub use releases::released_binary;
 pub use scratch::{Scratch, sweep};
 #[cfg(feature = "clients")]
 pub(crate) use service::Service;

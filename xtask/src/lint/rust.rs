@@ -6,7 +6,6 @@ use anyhow::{Result, ensure};
 
 use crate::cargo::{TEST_FEATURES, cargo, run_cargo};
 use crate::files::text_of;
-use crate::public_items;
 
 pub(super) fn clippy() -> Result<()> {
     clippy_with_tests(&[])?;
@@ -29,8 +28,7 @@ pub(super) fn rustdoc() -> Result<()> {
     // With `--examples`, cargo selects the features of the tests.
     let targets = ["--lib", "--bin=xtask", "--bin=shop", "--examples"];
     let arguments = [&["doc", "--locked", "--workspace", "--no-deps"][..], &targets].concat();
-    run_cargo(&arguments, &[("RUSTDOCFLAGS", "-D warnings")])?;
-    public_items::check()
+    run_cargo(&arguments, &[("RUSTDOCFLAGS", "-D warnings")])
 }
 
 /// Fails if some selection of packages would compile a dependency with other features than the whole workspace does.

@@ -44,7 +44,7 @@ pub(crate) enum Suite {
     Packages,
     /// The optional features msk-iam, kerberos and library-tls
     Features,
-    /// The manual against the code, xtask, the dependency rules, the last release's Rust signatures, and the mutants
+    /// The manual against the code, xtask, the dependency rules, and the mutants
     Code,
     /// The test kit's own tests
     Testkit,

@@ -31,11 +31,7 @@ pub fn released_binary(commit: &str) -> Result<PathBuf> {
 }
 
 /// Writes the files of a commit into an existing directory.
-///
-/// # Errors
-///
-/// Fails if the clone lacks the commit.
-pub fn export_commit(commit: &str, directory: &Path) -> Result<()> {
+fn export_commit(commit: &str, directory: &Path) -> Result<()> {
     let archive = directory.join("source.tar");
     let mut git = Command::new("git");
     git.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
