@@ -447,7 +447,9 @@ impl Placements {
             Placed::Header(name, slot) => {
                 self.headers.push(Header { name: Arc::clone(name), value: present(slot)?.bytes(event)? });
             }
-            Placed::Headers(slot) => headers::append(present(slot)?, event, &mut self.headers)?,
+            Placed::Headers { column, configured } => {
+                headers::append(present(column)?, configured, event, &mut self.headers)?;
+            }
             Placed::Type(name, slot) => {
                 let value = present(slot)?.route(event)?.map(bytes::Bytes::copy_from_slice);
                 self.headers.push(Header { name: Arc::clone(name), value });

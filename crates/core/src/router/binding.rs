@@ -88,8 +88,11 @@ pub(super) enum Route {
 #[derive(Debug)]
 pub(super) enum Placed {
     Header(Arc<str>, Slot<ConvertedColumn>),
-    /// A JSON object of headers.
-    Headers(Slot<Column>),
+    /// A JSON object of headers, and the names of the other headers, which its members cannot have.
+    Headers {
+        column: Slot<Column>,
+        configured: Vec<Arc<str>>,
+    },
     /// The event's type, which no converter changes.
     Type(Arc<str>, Slot<Column>),
     Constant(Header),
@@ -101,6 +104,20 @@ pub(super) enum Placed {
     Baggage(usize),
     Partition(Slot<Column>),
     Envelope(Slot<EnvelopeField>),
+}
+
+/// Returns the names of the headers that the configuration sets, apart from `id`.
+fn header_names(placed: &[Placed], context: &[Header]) -> Vec<Arc<str>> {
+    let mut names = Vec::from_iter(context.iter().map(|header| Arc::clone(&header.name)));
+    for placed in placed {
+        match placed {
+            Placed::Header(name, _) if &**name == "id" => {}
+            Placed::Header(name, _) | Placed::Type(name, _) | Placed::Shaped(name, _) => names.push(Arc::clone(name)),
+            Placed::Constant(header) => names.push(Arc::clone(&header.name)),
+            _ => {}
+        }
+    }
+    names
 }
 
 impl Binding {
@@ -155,8 +172,7 @@ impl Binding {
         let finder = Finder::new(relation, description, router);
         let mut placed = vec![Placed::Header(Arc::from("id"), finder.header(&options.table_field_event_id, Role::ID))];
         placed.extend(finder.additional(options));
-        placed.extend(extensions.headers_column.iter().map(|name| Placed::Headers(finder.typed(name, Role::HEADERS))));
-        // Kafka's clients return the last header of a name, so a row's own headers cannot hide this one.
+        let place_of_members = placed.len();
         placed.extend(extensions.schema_header.iter().map(|name| {
             Placed::Constant(Header { name: Arc::from(name.as_str()), value: Some(finder.schema.to_owned().into()) })
         }));
@@ -168,6 +184,10 @@ impl Binding {
         if extensions.has_type_header {
             let column = finder.find(&extensions.type_column, Role::EVENT_TYPE).map(|(column, _)| column);
             placed.push(Placed::Type(Arc::from(super::own_headers::TYPE_HEADER), column));
+        }
+        if let Some(name) = &extensions.headers_column {
+            let configured = header_names(&placed, &connector.context);
+            placed.insert(place_of_members, Placed::Headers { column: finder.typed(name, Role::HEADERS), configured });
         }
         // No row fails because of its trace context, so only the startup checks report a missing column.
         let is_trace = |name: &str| extensions.trace_column.as_deref() == Some(name);
@@ -261,7 +281,7 @@ impl Placed {
     fn error(&self) -> Option<&RowError> {
         match self {
             Self::Header(_, slot) => slot.as_ref().err(),
-            Self::Headers(slot) | Self::Type(_, slot) | Self::Partition(slot) => slot.as_ref().err(),
+            Self::Headers { column: slot, .. } | Self::Type(_, slot) | Self::Partition(slot) => slot.as_ref().err(),
             Self::Constant(_) | Self::Trace(_) | Self::Baggage(_) => None,
             Self::Shaped(_, slot) => slot.as_ref().err(),
             Self::Envelope(slot) => slot.as_ref().err(),

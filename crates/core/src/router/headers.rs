@@ -1,19 +1,28 @@
 //! Turns the members of a JSON column into headers.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::column::Column;
 use super::event::Event;
+use super::own_headers::UNIQUE_ID;
 use crate::diagnostics::row_error::RowError;
 use crate::record::{Header, Headers};
 use crate::util::json_object::{MAX_MEMBERS, members};
 
-/// Appends a header for each member. A member named `id` is skipped, because consumers detect duplicates by that
-/// header.
+/// Appends a header for each member, unless walpost or the configuration sets a header of that name.
+///
+/// Many frameworks copy an incoming message's headers into the events that it causes. Such a member must not replace
+/// the new event's ID or type. `configured` ignores case, because HTTP does.
 #[inline(never)]
-pub(super) fn append(column: &Column, event: &Event<'_>, headers: &mut Headers) -> Result<(), RowError> {
+pub(super) fn append(
+    column: &Column,
+    configured: &[Arc<str>],
+    event: &Event<'_>,
+    headers: &mut Headers,
+) -> Result<(), RowError> {
     let Some(text) = column.text(event)? else { return Ok(()) };
     // Serializers write these for a missing or empty map.
     if matches!(text.trim_ascii(), b"" | b"null" | b"[]") {
@@ -22,7 +31,11 @@ pub(super) fn append(column: &Column, event: &Event<'_>, headers: &mut Headers) 
     let members = members(text).ok_or_else(|| {
         column.error(&format!("[headers_invalid] is not a JSON object with at most {MAX_MEMBERS} members"))
     })?;
-    for (name, value) in members.into_iter().filter(|(name, _)| name != "id") {
+    for (name, value) in members {
+        let is_own = name == "id" || name.starts_with(UNIQUE_ID);
+        if is_own || configured.iter().any(|other| other.eq_ignore_ascii_case(&name)) {
+            continue;
+        }
         // librdkafka's consumers would see the name truncated.
         if name.contains('\0') {
             return Err(column.error("[headers_invalid] has a member whose name contains a zero byte"));

@@ -6,6 +6,7 @@ const BODY: &str = "body = { data = '{payload}' }";
 const HIDE_EMAIL: &str = "redact = [{ path = '$.email', action = 'mask' }]";
 const HIDE_BAGGAGE: &str = "redact = [{ header = 'baggage', action = 'mask' }]";
 const HIDE_HEADER: &str = "redact = [{ header = 'who', action = 'mask' }]";
+const PLACE_AS_HEADER: &str = "router = { 'table.fields.additional.placement' = 'n:header:who' }";
 
 #[test]
 fn refuses_what_could_change_or_leak_a_record() {
@@ -34,6 +35,17 @@ fn refuses_what_could_change_or_leak_a_record() {
         (&["headers_column = 'meta'", "body = { a = '{meta}' }", HIDE_HEADER], "without redaction"),
         (&["trace_column = 't'", "body = { a = '{t}' }", HIDE_BAGGAGE], "without redaction"),
         (&["headers = { who = '{n}' }", "json_fields = { n = 'payload:$.n' }", HIDE_HEADER], "a part of the payload"),
+        (&[PLACE_AS_HEADER, "json_fields = { n = 'payload:$.n' }", HIDE_HEADER], "a part of the payload"),
+        (&[PLACE_AS_HEADER, "trace_column = 'n'", HIDE_BAGGAGE], "without redaction"),
+        (&[PLACE_AS_HEADER, "headers_column = 'm'", "json_fields = { n = 'm:$.n' }", HIDE_HEADER], "the same member"),
+        (
+            &["headers = { who = '{n}' }", "headers_column = 'm'", "json_fields = { n = 'm:$.n' }", HIDE_HEADER],
+            "the same member",
+        ),
+        (
+            &[PLACE_AS_HEADER, "key_column = 'k'", "json_fields = { k = 'm:$.n', n = 'm:$.n' }", HIDE_HEADER],
+            "identifies the event",
+        ),
     ] {
         let errors = parse_fake(&with("", &lines.join("\n"))).err().unwrap_or_else(|| panic!("accepted: {lines:?}"));
         assert!(errors.iter().any(|error| error.reason.contains(expected)), "{lines:?}: {errors:?}");

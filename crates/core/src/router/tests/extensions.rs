@@ -24,6 +24,21 @@ fn members_become_headers_but_cannot_replace_the_id() {
 }
 
 #[test]
+fn members_cannot_replace_a_configured_header() {
+    let extensions = Extensions {
+        headers_column: Some("headers".to_owned()),
+        constant_headers: vec![("source".to_owned(), "shop".to_owned())],
+        ..Extensions::default()
+    };
+    let copied = r#"{"eventType": "Old", "eventtype": "Old", "source": "billing", "tenant": "acme",
+                     "walpost-unique-id public.outbox 1": null}"#;
+    let options = [("table.fields.additional.placement", "kind:header:eventType")];
+    let row = order_with(&[("kind", TEXT, Some("New")), ("headers", JSONB, Some(copied))]);
+    let expected = [("id", Some(U)), ("eventType", Some("New")), ("tenant", Some("acme")), ("source", Some("shop"))];
+    assert_eq!(headers(&extended(&options, extensions, &row).unwrap()), expected);
+}
+
+#[test]
 fn headers_that_are_not_an_object_fail_without_showing_the_value() {
     for text in ["7", "[\"secret\"]", "\"secret\"", "secret", r#"{"secret\u0000": 1}"#] {
         let reason = with_headers(JSON, Some(text)).unwrap_err().reason;

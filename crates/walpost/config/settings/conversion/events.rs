@@ -230,7 +230,9 @@ impl Conversion<'_> {
         let source = placed.or(shaped.map(|(_, placeholder)| &placeholder.name));
         let mut published = shape.names();
         published.extend(placements.iter().map(|placed| placed.column.as_str()));
-        let is_identifying = source.is_some_and(|column| identifying.contains(&column) || EventLabel::shows(column));
+        let is_identifying = source.is_some_and(|column| {
+            EventLabel::shows(column) || identifying.iter().any(|other| overlap(router, other, column))
+        });
         // Another copy of the header's column would not be redacted.
         let is_copied = |column: &&String| {
             let copies = published.iter().filter(|other| overlap(router, other, column));
@@ -238,20 +240,28 @@ impl Conversion<'_> {
         };
         let is_of_trace = ["traceparent", "tracestate", "baggage"].iter().any(|own| own.eq_ignore_ascii_case(&name));
         let trace_column = router.extensions().trace_column.as_ref().filter(|_| is_of_trace);
-        // Released files may have a placement of the trace column, so only a shape is refused for it.
-        let shaped_trace =
-            trace_column.filter(|column| shape.names().iter().any(|other| overlap(router, other, column)));
-        let copied = source.into_iter().chain(&router.extensions().headers_column).find(is_copied).or(shaped_trace);
+        let headers_column = router.extensions().headers_column.as_ref();
+        let copied = source.into_iter().chain(headers_column).chain(trace_column).find(is_copied);
+        let is_member = |column: &&String| match router.source(column) {
+            Source::Json(field) => headers_column == Some(&field.column),
+            _ => false,
+        };
         if is_identifying || EventLabel::shows(&name) || name.eq_ignore_ascii_case("id") {
             let reason = format!(
                 "[config_conflict] the header {name:?} cannot be redacted, because its value identifies the event in \
                  records and logs; keep personal data out of it"
             );
             self.error(field, reason);
-        } else if let Some(column) = shaped.and(source).filter(|column| is_in_body(router, column)) {
+        } else if let Some(column) = source.filter(|column| is_in_body(router, column)) {
             let reason = format!(
                 "[config_conflict] {column:?} supplies this header, and is a part of the payload; remove the header, \
                  and redact that path"
+            );
+            self.error(field, reason);
+        } else if let Some(column) = source.filter(is_member) {
+            let reason = format!(
+                "[config_conflict] {column:?} supplies this header, and headers_column publishes the same member \
+                 without redaction; remove this header, and write the rule for the member's own name"
             );
             self.error(field, reason);
         } else if let Some(column) = copied {
