@@ -20,6 +20,31 @@ fn in_poll_mode(config: Config) -> Config {
 }
 
 #[test]
+fn functions_that_a_restore_has_opened_to_everyone_are_closed() {
+    const OPEN: &str = "SELECT count(*) FROM pg_proc WHERE pronamespace = 'walpost'::regnamespace AND prosecdef
+                        AND has_function_privilege('public', oid, 'EXECUTE')";
+    // This leaves the privileges as `pg_restore --no-privileges` does.
+    const RESTORE: &str = "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA walpost TO PUBLIC;
+                           REVOKE ALL ON ALL FUNCTIONS IN SCHEMA walpost FROM walpost";
+    let shop = empty(Mode::Wal);
+    migrate(&shop, &[&LONG[..], &["--partitioned"]].concat()).unwrap();
+    call(&shop, "init").assert_success();
+    for repair in [REPAIR, "init"] {
+        assert!(!says(&call(&shop, "check"), "[function_exposed]"));
+        shop.sql(Role::Owner, RESTORE).unwrap();
+        assert_ne!(shop.value(OPEN).unwrap(), "0");
+        for command in ["check", "init"] {
+            let ended = call(&shop, command);
+            assert!(says(&ended, "warning: [function_exposed]") && !says(&ended, "already set up"), "{ended:?}");
+        }
+        call_as(&shop, Role::Owner, repair).assert_success();
+        assert_eq!(shop.value(OPEN).unwrap(), "0");
+        let relay_may_run = "SELECT has_function_privilege('walpost', 'walpost.add_partitions'::regproc, 'EXECUTE')";
+        assert_eq!(shop.value(relay_may_run).unwrap(), "t");
+    }
+}
+
+#[test]
 #[ignore = "slow: runs many commands"]
 fn outdated_indexes_are_replaced_unless_an_instance_needs_them() {
     let mut shop = set_up(Mode::Poll);

@@ -216,6 +216,7 @@ fn a_backup_works_or_is_warned_about_and_restores_without_a_superuser() {
         } else {
             repaired.assert_success();
         }
+        assert!(!says(&call(&shop, "check"), "[function_exposed]"));
         call(&shop, "run --drain").assert_success();
         assert_published(&shop, [1, 2]);
     });

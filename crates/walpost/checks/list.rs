@@ -133,6 +133,7 @@ list! {
     setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start, AfterSetUp];
     setup::exposed_outboxes: Database, Setup, [Check, Status, Start, BeforeSetUp, AfterSetUp],
         WarnsFor(&[Check, Status, Start, AfterSetUp]), OnlyBefore(FirstSetUp);
+    setup::exposed_functions: Database, Setup, [Check, Status, Start, AfterSetUp];
     setup::foreign_code: Database, Role, [Check, Status, Start];
     setup::functions_of_relay: Database, Advice, [Check, Start, AfterSetUp];
     setup::failing_dumps: Database, Advice, [Check, AfterSetUp];

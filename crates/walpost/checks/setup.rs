@@ -8,7 +8,7 @@ use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::objects::Object;
-use walpost_postgres::set_up::access::{self, foreign_code, owning_relay, web_roles};
+use walpost_postgres::set_up::access::{self, foreign_code, open_functions, owning_relay, web_roles};
 use walpost_postgres::set_up::{self, Action, Caller, Facts, Step};
 
 use super::{Checked, Context, User};
@@ -30,6 +30,10 @@ pub(super) async fn exposed_outboxes(context: &Context) -> Checked {
     let settings = if context.user == User::BeforeSetUp { &context.configured } else { context.expanded().await? };
     let tables: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
     web_roles::exposed_to_web(context.sql().await?, &tables, Severity::Error).await
+}
+
+pub(super) async fn exposed_functions(context: &Context) -> Checked {
+    Ok(Vec::from_iter(open_functions::open_functions(context.sql().await?).await?))
 }
 
 /// Warns a relay that connects as an administrator, for which `init` would refuse.

@@ -79,12 +79,11 @@ section! {
     LIBRARY_ENGINE_WITHOUT_TLS = "library_engine_without_tls" (Lasting):
         "This build lacks the feature `library-tls`, so the relay uses the native engine for a TLS connection.";
     TLS_FALLBACK = "tls_fallback" (Lasting):
-        "The connection fell back to plain text under `sslmode=prefer`. Use `verify-full`.";
+        "`pg_hba.conf` refuses TLS, so `sslmode=prefer` connected without it. Use `verify-full`.";
     TLS_UNVERIFIED = "tls_unverified" (Lasting): "The server's certificate is not verified. Use `verify-full`.";
     TLS_PARTIAL_CHAIN = "tls_partial_chain" (Lasting): "A trusted certificate is not a root CA.";
     TLS_BUNDLED_ROOTS = "tls_bundled_roots" (Lasting):
         "No root certificate was found, so Mozilla's list is trusted. Set `source.sslrootcert`.";
-    TLS_CRL_IGNORED = "tls_crl_ignored" (Lasting): "The revocation list cannot be used.";
     TLS_CERTIFICATE_UNREADABLE = "tls_certificate_unreadable": "A file holds no readable certificate.";
     TLS_KEY_UNREADABLE = "tls_key_unreadable": "A file holds no readable key. An encrypted key needs `sslpassword`.";
     TLS_KEY_MISMATCH = "tls_key_mismatch": "The client key does not match the client certificate.";
@@ -149,5 +148,7 @@ section! {
          drop it.";
     FUNCTION_OF_OTHER_ROLE = "function_of_other_role" (Lasting):
         "The relay's role owns a function that the application runs. Run the printed SQL.";
+    FUNCTION_EXPOSED = "function_exposed" (Lasting):
+        "Every role may run a function of walpost as its owner, as after a restore. Run `walpost init` as that owner.";
     ROLE_MISSING = "role_missing": "The role named by `--grant-to` does not exist. Create it.";
 }

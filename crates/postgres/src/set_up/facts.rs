@@ -17,6 +17,7 @@ use self::owners::Owners;
 use self::polled::PolledFacts;
 use self::privileges::Privileges;
 use self::schema::{Relays, Schema};
+use super::access::open_functions::OpenFunction;
 use super::enqueue::installed::other_target;
 use super::{Caller, Source, WalSource, Wanted};
 use crate::admin::failover;
@@ -66,6 +67,8 @@ pub struct Facts {
     pub(super) owners: Option<Owners>,
     /// Those of the role that `--grant-to` names, or else of the session's role. They are read only for an operator.
     pub(super) privileges: Privileges,
+    /// They are read only for an operator.
+    pub(super) open_functions: Vec<OpenFunction>,
     /// `None` unless the polled table exists.
     pub(super) polled: Option<PolledFacts>,
     /// The wanted functions that already insert into another table, by the wanted outbox.
@@ -105,6 +108,7 @@ impl Facts {
             facts.owners = Some(Owners::read(session, wanted).await?);
             let relay_role = wanted.grant_to.as_ref().unwrap_or(&facts.role.name);
             facts.privileges = Privileges::read(session, wanted, relay_role).await?;
+            facts.open_functions = OpenFunction::read_all(session).await?;
         }
         for enqueue in &wanted.enqueue {
             if let Some(conflict) = other_target(session, &enqueue.outbox).await? {
@@ -148,6 +152,7 @@ impl Facts {
             relays: Relays::default(),
             owners: None,
             privileges: Privileges::default(),
+            open_functions: Vec::new(),
             polled: None,
             enqueue_conflicts: BTreeMap::new(),
         }

@@ -161,14 +161,15 @@ END IF";
 }
 
 /// Revokes the default privileges by which Supabase would show a new table to every visitor of its web API.
+///
+/// The short migration has it too, so it has no dollar quotes, and no line of it ends with a semicolon.
 pub(crate) fn hide_from_web_roles(table: &TableName) -> String {
-    let revoke = format!(
-        "IF to_regrole('anon') IS NOT NULL AND to_regrole('authenticated') IS NOT NULL THEN
-    REVOKE ALL ON {} FROM anon, authenticated;
-END IF",
+    let block = format!(
+        "BEGIN IF to_regrole('anon') IS NOT NULL AND to_regrole('authenticated') IS NOT NULL THEN
+    REVOKE ALL ON {} FROM anon, authenticated; END IF; END",
         quote_table(table)
     );
-    do_block("", &revoke)
+    format!("DO {}", quote_literal(&block))
 }
 
 /// Skips a grant that would only warn. Most roles have that privilege through PUBLIC.

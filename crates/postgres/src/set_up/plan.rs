@@ -195,6 +195,7 @@ impl<'a> Planner<'a> {
             self.report(error);
             return self.plan;
         }
+        self.close_functions();
         self.json_functions();
         match &self.wanted.source {
             Source::None => {}

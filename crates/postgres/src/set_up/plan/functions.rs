@@ -1,11 +1,13 @@
 //! Plans the functions in the schema `walpost`.
 
+use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 
 use super::ownership::hand_over;
 use super::{Planner, Runner};
-use crate::client::identifier::{do_block, quote_literal};
+use crate::client::identifier::{do_block, quote_identifier, quote_literal};
 use crate::objects::functions::enqueue_name;
 use crate::objects::{Functions, Object, without_schema};
 use crate::set_up::enqueue::{self, Columns};
@@ -13,6 +15,39 @@ use crate::set_up::polled_table::NewTable;
 use crate::set_up::{Action, Source, Step, WantedEnqueue};
 
 impl Planner<'_> {
+    /// Revokes the privilege on walpost's `SECURITY DEFINER` functions that a restore has given to `PUBLIC`.
+    pub(super) fn close_functions(&mut self) {
+        let mut statements = Vec::new();
+        for function in &self.facts.open_functions {
+            let revoke = format!("REVOKE ALL ON FUNCTION {} FROM PUBLIC", function.signature);
+            if function.is_enqueue() {
+                if self.wanted.grant_to.is_some() {
+                    let hint = Hint::new("grant it to the roles that write events, and then run: ").sql(revoke);
+                    self.report(Finding::note(codes::FUNCTION_EXPOSED, "schema walpost", function.message(), hint));
+                }
+                continue;
+            }
+            if !function.is_owned {
+                self.plan.is_unfinished = true;
+                continue;
+            }
+            statements.push(revoke);
+            // A running relay may have called it only through `PUBLIC`.
+            let name = function.name.as_str();
+            if Functions::ALL.iter().any(|functions| functions.declaration().called_by_relay.contains(&name)) {
+                for relay in &self.facts.relays.writers {
+                    let role = quote_identifier(relay);
+                    statements.push(format!("GRANT EXECUTE ON FUNCTION {} TO {role}", function.signature));
+                }
+            }
+        }
+        if !statements.is_empty() {
+            let description = "stops PUBLIC from running walpost's functions as their owner";
+            let public = Object::Role("PUBLIC".to_owned());
+            self.add(Step::new(Action::Grant, public, description, &statements.join(";\n")).optional());
+        }
+    }
+
     /// Poll mode's indexes need these functions. WAL mode publishes without them.
     pub(super) fn json_functions(&mut self) {
         let is_required = self.wanted.is_polling();
