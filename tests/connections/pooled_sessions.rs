@@ -9,7 +9,7 @@ use clap::CommandFactory as _;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Database, PgBouncer, shared_kafka, shared_postgres};
 
-use super::front::Front;
+use super::front::{Front, position_of};
 use crate::support::credentials::set_source_url;
 use crate::support::events::{call, events_rig, generate_config, ids, insert, records, stop};
 use crate::support::polling::Polling;
@@ -287,4 +287,43 @@ fn relay_keeps_publishing_through_a_pooler() {
     stop(relay);
     assert_eq!(ids(&records(&rig)), ["1", "2", "3", "4", "5"]);
     pool.assert_untouched(&rig, "a stopped relay");
+}
+
+#[test]
+fn streamed_values_keep_their_text_through_a_pooler() {
+    /// Changes the value of each format in the start-up options, as PgBouncer does with `SET`.
+    fn reset_formats(message: &mut [u8]) {
+        for (pinned, default) in [
+            ("-c DateStyle=ISO", "-c DateStyle=SQL"),
+            ("-c TimeZone=UTC", "-c TimeZone=CET"),
+            ("-c IntervalStyle=postgres", "-c IntervalStyle=iso_8601"),
+        ] {
+            if let Some(start) = position_of(pinned.as_bytes(), message) {
+                message[start..start + pinned.len()].copy_from_slice(default.as_bytes());
+            }
+        }
+    }
+    for engine in ["'native'", "'library'"] {
+        let (mut rig, _) = events_rig("pooled_formats");
+        rig.sql(
+            "ALTER TABLE events ADD stay tstzrange DEFAULT '[2027-01-02 00:00Z,)', ADD grace interval DEFAULT '1 day'",
+        );
+        rig.configure(|config| {
+            config.set("source", "engine", engine).outbox_key("body", "{ stay = '{stay}', grace = '{grace}' }")
+        });
+        rig.init();
+        let pooler = PgBouncer::start_ignoring_options(rig.database.endpoint(), POOL_SIZE).unwrap();
+        let front = Front {
+            sql_port: pooler.endpoint().port(),
+            replication_port: rig.database.endpoint().port(),
+            edit: reset_formats,
+        };
+        let url = front.start(rig.database.name());
+        set_source_url(&mut rig, &url);
+        let relay = rig.start_streaming();
+        insert(&rig, "streamed", 1, "0");
+        eventually("the record", || !records(&rig).is_empty());
+        stop(relay);
+        assert_eq!(records(&rig)[0].value_text(), r#"{"stay":"[\"2027-01-02 00:00:00+00\",)","grace":"1 day"}"#);
+    }
 }

@@ -186,8 +186,8 @@ section! {
         google_iam: bool = false, "true" | "false";
         /// The TLS mode, as in libpq. `prefer` uses TLS if the server offers it, and `require` fails without TLS.
         /// `verify-ca` also verifies the certificate's issuer, and `verify-full` verifies the host name too. Use
-        /// `verify-full` on an untrusted network. Defaults to `PGSSLMODE`, then `prefer`. If `url` has a mode too, the
-        /// stricter one applies.
+        /// `verify-full` on an untrusted network. Defaults to `PGSSLMODE`, then `prefer`. With `sslrootcert`, every
+        /// mode but `disable` verifies the issuer. If `url` has a mode too, the stricter one applies.
         sslmode: Option<SslMode> = None, "\"verify-full\"" | "\"require\"";
         /// The path of a PEM file with the CA certificates that verify the server, or `system` for the system's trust
         /// store. Set it for `verify-ca` and `verify-full`. Defaults to `PGSSLROOTCERT`, then `~/.postgresql/root.crt`
@@ -297,8 +297,9 @@ section! {
         /// `walpost`. The router calls it `route.by.field`.
         route_column: Option<Text> = None, "\"destination\"" | "\"entity\"";
         /// A `json`, `jsonb` or `text` column that holds an object. Each member becomes a header: a string as it is,
-        /// `null` as a null header, and any other value as JSON. A member named `id` is ignored. SQL NULL, `null`,
-        /// `[]` and empty text add no headers, and any other value that is not an object makes a dead letter.
+        /// `null` as a null header, and any other value as JSON. A member is ignored if it is named `id`, or like
+        /// a header that another key sets, such as `type_header`. SQL NULL, `null`, `[]` and empty text add no headers,
+        /// and any other value that is not an object makes a dead letter.
         headers_column: Option<Text> = None, "\"headers\"" | "\"metadata\"";
         /// A column that holds the writer's trace context: a W3C `traceparent`, a JSON object with `traceparent` and
         /// `tracestate`, or Debezium's properties text. They become headers. NULL and malformed values add none. See

@@ -46,6 +46,29 @@ fn stricter_of_url_and_file_wins_and_pgsslmode_is_only_a_default() {
 }
 
 #[test]
+fn no_login_reaches_a_server_that_the_named_ca_or_the_urls_driver_would_refuse() {
+    let scratch = Scratch::new("other_authority").unwrap();
+    let other_authority = Certificates::make(scratch.path()).unwrap().authority;
+    let (mut rig, _) = guarded("named_authority");
+    let url = address(&rig, "postgres:superuser", "localhost");
+    let place = url.rsplit('@').next().unwrap();
+    let factory = "sslfactory=org.postgresql.ssl.DefaultJavaSSLFactory";
+    for refused in [
+        format!("{url}?sslrootcert={}", other_authority.display()),
+        format!("{url}?sslrootcert={}&sslmode=prefer", other_authority.display()),
+        format!("{url}?sslrootcert={}&sslmode=allow", other_authority.display()),
+        format!("ecto://postgres:superuser@{place}?ssl=true"),
+        format!("jdbc:postgresql://{place}?user=postgres&password=superuser&sslmode=require&{factory}"),
+    ] {
+        set_source_url(&mut rig, &refused);
+        run_to_here(&rig).assert_said(4, &["[postgres_tls_failed] … cannot verify"]);
+    }
+    let authority = guarded_postgres().certificates().unwrap().authority.display();
+    set_source_url(&mut rig, &format!("{url}?sslrootcert={authority}"));
+    run_to_here(&rig).assert_success();
+}
+
+#[test]
 fn check_says_whether_the_certificate_is_verified() {
     let (mut rig, _) = guarded("certificate_note");
     let authority = guarded_postgres().certificates().unwrap().authority.display();

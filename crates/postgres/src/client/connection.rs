@@ -60,6 +60,8 @@ pub struct Endpoint {
     pub(crate) address: Option<IpAddr>,
     /// Whether the SQL session chose an unencrypted connection under `sslmode=prefer` or `allow`.
     pub(crate) skips_tls: bool,
+    /// Whether the SQL session found a pooler that drops the start-up options.
+    pub(crate) is_pooler: bool,
 }
 
 /// The required level of TLS protection (`sslmode`).
@@ -67,7 +69,7 @@ pub struct Endpoint {
 pub enum TlsMode {
     /// Never uses TLS.
     Disable,
-    /// Uses TLS if the server supports it, without verification.
+    /// Uses TLS if the server supports it. Only `~/.postgresql/root.crt` makes it verify the certificate.
     #[default]
     Prefer,
     /// Requires TLS, without verification. As in libpq, a configured root certificate makes it act like `VerifyCa`.
@@ -102,17 +104,6 @@ pub struct TlsSettings {
     pub client: Option<(PathBuf, PathBuf)>,
     /// Whether authentication is bound to the TLS channel.
     pub channel_binding: ChannelBinding,
-}
-
-impl TlsSettings {
-    /// Returns the mode in effect. As in libpq, a configured root certificate turns `require` into `verify-ca`.
-    #[must_use]
-    pub fn effective_mode(&self) -> TlsMode {
-        match self.mode {
-            TlsMode::Require if self.root_certificate.is_some() => TlsMode::VerifyCa,
-            mode => mode,
-        }
-    }
 }
 
 /// The TCP keepalive settings of a session.
@@ -365,7 +356,7 @@ impl Endpoint {
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         let host = host.into();
         let host = if host.starts_with('/') { Host::SocketFolder(PathBuf::from(host)) } else { Host::Name(host) };
-        Self { host, port, certificate_name: None, address: None, skips_tls: false }
+        Self { host, port, certificate_name: None, address: None, skips_tls: false, is_pooler: false }
     }
 }
 

@@ -25,6 +25,7 @@ use crate::client::connection::attempt::Attempt;
 use crate::client::connection::{ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
 use crate::client::error::{Error, Phase};
 use crate::client::socket::{self, Connected, Socket, TransactionBoundary};
+use crate::client::sql::pooled::set_all;
 
 /// Disables the timeouts that would end a slow but healthy stream.
 const NO_TIMEOUTS: &str = "-c statement_timeout=0 -c lock_timeout=0";
@@ -74,18 +75,24 @@ impl Session {
         let (incoming, outgoing) = tokio::io::split(socket);
         let mut session =
             Self { incoming: MessageReader::new(incoming), outgoing: Outgoing(outgoing), is_loopback, boundary };
-        let options = server_options(settings, options);
+        let all_options = server_options(settings, options);
         let parameters = [
             ("user", settings.user()),
             ("database", settings.database()),
             ("replication", "database"),
             ("client_encoding", "UTF8"),
             ("application_name", settings.application_name()),
-            ("options", &options),
+            ("options", &all_options),
         ];
         session.outgoing.send(Phase::Connecting, |into| frontend::startup_message(parameters, into)).await?;
         authentication::log_in(&mut session, settings, attempt.password(), certificate_hash).await?;
         session.read_result(Phase::Connecting).await?;
+        if endpoint.is_pooler {
+            // PgBouncer resets DateStyle, TimeZone and IntervalStyle to the database's defaults, which would change the
+            // text of streamed values. It never lends the backend of a replication connection to another client.
+            let calls = set_all(&own_options(options), false);
+            session.command(&format!("SELECT {calls}"), settings.connect_timeout()).await?;
+        }
         Ok(session)
     }
 
@@ -147,7 +154,11 @@ impl Outgoing {
 
 /// Joins the configured server options, the standard replication options and `more`. Later options take precedence.
 pub(crate) fn server_options(settings: &ConnectionSettings, more: &str) -> String {
-    settings.options_with(&format!("{TEXT_FORMS} {NO_TIMEOUTS} {more}"))
+    settings.options_with(&own_options(more))
+}
+
+fn own_options(more: &str) -> String {
+    format!("{TEXT_FORMS} {NO_TIMEOUTS} {more}")
 }
 
 /// Awaits `work`, or returns [`Error::Deadline`] if it takes longer than `after`.

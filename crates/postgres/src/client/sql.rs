@@ -20,7 +20,7 @@ mod client_check;
 mod facts;
 mod gate;
 mod plans;
-mod pooled;
+pub(super) mod pooled;
 mod settings;
 mod transport;
 
@@ -75,7 +75,6 @@ pub struct Session {
     repeated: Mutex<settings::Repeated>,
     /// The statement that sets the isolation level and the access mode of a stateless session's transactions.
     transaction_mode: &'static str,
-    is_shared: bool,
     peer: pooled::Peer,
     /// The prepared statements of [`Session::query_prepared`].
     prepared: Mutex<HashMap<&'static str, Statement>>,
@@ -165,7 +164,6 @@ impl Session {
             local_settings,
             repeated: Mutex::default(),
             transaction_mode: pooled::READ_COMMITTED,
-            is_shared: false,
             peer: pooled::Peer::Server,
             prepared: Mutex::default(),
             plans: Mutex::default(),
@@ -235,7 +233,7 @@ impl Session {
     /// # Errors
     /// A statement failed, in which case the later ones did not run, or the server did not respond.
     pub async fn execute_batch(&self, statements: &str) -> Result<(), Error> {
-        if self.is_shared {
+        if self.is_shared() {
             let start = format!("{}; {}", self.transaction_mode, self.local_settings());
             return self.execute_bare(&format!("{start}; {statements}")).await;
         }
@@ -320,7 +318,7 @@ impl Session {
     /// Runs a statement and returns its rows as they arrive. The session runs nothing else until all are read. A
     /// session of poll mode must have [begun](Self::begin) a transaction.
     pub(crate) async fn stream(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Results, Error> {
-        if self.is_shared {
+        if self.is_shared() {
             return Box::pin(self.stream_alone(statement, parameters)).await;
         }
         let rows = self.with_timeout(self.client.query_typed_raw(statement, pooled::typed(parameters))).await?;

@@ -98,15 +98,9 @@ fn check_peer(ssl: &SslRef, host: &str, files: &Files) -> Result<(), Error> {
         return Err(Error::Tls { reason: format!("the server's certificate is for {names:?}, not for {host:?}") });
     }
     let Roots::File(path) = &files.roots else { return Ok(()) };
-    let (path, result) = (path.display(), ssl.verify_result());
+    let path = path.display();
     let anchor = ssl.verified_chain().and_then(|chain| chain.iter().next_back());
-    if result != X509VerifyResult::OK {
-        let message = format!(
-            "cannot verify the certificate of {host} with {path}: {result}; continuing because sslmode does not \
-             require verification; set sslmode to verify-full to refuse such a server"
-        );
-        warnings::weak_setting(codes::TLS_UNVERIFIED, &message);
-    } else if anchor.is_some_and(|anchor| anchor.issuer_name().to_der().ok() != anchor.subject_name().to_der().ok()) {
+    if anchor.is_some_and(|anchor| anchor.issuer_name().to_der().ok() != anchor.subject_name().to_der().ok()) {
         let message =
             format!("trusting a certificate in {path} that is not a root CA, which psql refuses; add the root");
         warnings::weak_setting(codes::TLS_PARTIAL_CHAIN, &message);

@@ -132,7 +132,8 @@ impl Stream {
         endpoint: &Endpoint,
         settings: &StreamSettings,
     ) -> Result<Self, Error> {
-        if settings.engine == Engine::Library && library::can_connect(connection, endpoint) {
+        // Behind a pooler, a query must pin the text formats, and the library cannot send one.
+        if settings.engine == Engine::Library && !endpoint.is_pooler && library::can_connect(connection, endpoint) {
             let stream = library::Stream::connect(connection, endpoint, settings).await?;
             return Ok(Self(EngineStream::Library(stream.into())));
         }

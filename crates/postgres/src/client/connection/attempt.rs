@@ -56,9 +56,8 @@ pub(crate) async fn connect<T, F: Future<Output = Result<T, Error>>>(
     let tries_again = if starts_plain {
         first.class().is_login_failure()
     } else {
-        // Unlike libpq, never repeat a wrong password without encryption.
-        let is_about_tls = matches!(first, Error::Tls { .. }) || first.sqlstate() == NOT_ADMITTED;
-        is_about_tls && attempt.tls_offered.load(Ordering::Relaxed)
+        // Unlike libpq, never send the password without encryption after a failed handshake or a wrong password.
+        first.sqlstate() == NOT_ADMITTED && attempt.tls_offered.load(Ordering::Relaxed)
     };
     if !tries_again {
         return Err(first);
@@ -67,7 +66,7 @@ pub(crate) async fn connect<T, F: Future<Output = Result<T, Error>>>(
         Ok(session) => {
             if !starts_plain {
                 let message = format!(
-                    "connected to {endpoint} without TLS, because sslmode is prefer and the attempt with TLS failed: \
+                    "connected to {endpoint} without TLS, because sslmode is prefer and pg_hba.conf refuses TLS: \
                      {first}; set sslmode to require or disable"
                 );
                 warnings::weak_setting(codes::TLS_FALLBACK, &message);

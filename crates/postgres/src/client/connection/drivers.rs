@@ -3,7 +3,9 @@
 //! walpost ignores those that only tune the application's pool or session, so that a `DATABASE_URL` works unchanged.
 //! A parameter that could change the server, the role or the security of a connection is never ignored.
 
-use super::SettingsError;
+use super::parameters::{Parameter, Values};
+use super::tls_options::DRIVER_VERIFIES;
+use super::{SettingsError, strictness};
 
 /// The schemes of libpq, Ecto, Django's PostGIS backend, Doctrine and Laravel.
 pub(super) const SCHEMES: [&str; 7] = ["postgres", "postgresql", "ecto", "postgis", "psql", "pgsql", "pdo-pgsql"];
@@ -96,6 +98,16 @@ pub(super) fn ssl_mode(value: &str) -> &str {
         "true" | "1" => "require",
         "false" | "0" => "disable",
         mode => mode,
+    }
+}
+
+/// Gives `ssl=true` the meaning that it has in Ecto, whose driver then verifies the server's chain and its host name.
+pub(super) fn apply_ecto_tls(rest: &str, values: &mut Values) {
+    let query = rest.split_once('?').map_or("", |(_, query)| query);
+    if query.split('&').any(|pair| pair == "ssl=true") {
+        let parameter = |value: &str| Parameter { name: "ssl".to_owned(), value: value.to_owned() };
+        strictness::insert(values, "sslmode", parameter("verify-full"));
+        values.insert(DRIVER_VERIFIES, parameter("true"));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Translates a pgjdbc URL into libpq's parameters.
 
 use super::parameters::{Parameter, Values, known_keyword};
+use super::tls_options::DRIVER_VERIFIES;
 use super::url::{RAW_PASSWORD, decode, split_url};
 use super::{SettingsError, drivers, strictness};
 
@@ -76,7 +77,11 @@ pub(super) fn split(rest: &str) -> Result<Values, SettingsError> {
                 }
             }
             ("sslfactory", "org.postgresql.ssl.NonValidatingFactory") => verifies = false,
-            ("sslfactory", "org.postgresql.ssl.LibPQFactory" | "org.postgresql.ssl.DefaultJavaSSLFactory")
+            // This factory validates the chain with the JVM's trust store, whatever `sslmode` is.
+            ("sslfactory", "org.postgresql.ssl.DefaultJavaSSLFactory") => {
+                values.insert(DRIVER_VERIFIES, Parameter { name: name.to_owned(), value });
+            }
+            ("sslfactory", "org.postgresql.ssl.LibPQFactory")
             | ("targetServerType", "master" | "preferPrimary" | "preferSecondary" | "preferSlave")
             | ("gssEncMode", "allow") => {}
             _ if DRIVER_ONLY.contains(&name) || drivers::is_ignored(name) => {}

@@ -51,6 +51,11 @@ pub(super) fn split(text: &str) -> Result<Values, SettingsError> {
     // SQLAlchemy appends its driver to the scheme, as in postgresql+psycopg://.
     let is_ours = |scheme: &str| scheme.split('+').next().is_some_and(|name| drivers::SCHEMES.contains(&name));
     match text.split_once("://") {
+        Some(("ecto", rest)) => {
+            let mut values = split_url(rest)?;
+            drivers::apply_ecto_tls(rest, &mut values);
+            Ok(values)
+        }
         Some((scheme, rest)) if is_ours(scheme) => split_url(rest),
         _ if drivers::is_npgsql(text) => Err(SettingsError::Syntax { reason: drivers::NPGSQL }),
         _ => keywords::split(text),
@@ -321,12 +326,5 @@ mod tests {
             let error = read(url, none).expect_err(url);
             assert!(!format!("{error} {error:?}").contains("hunter2"), "{error}");
         }
-    }
-
-    #[test]
-    fn require_with_root_certificate_acts_as_verify_ca() {
-        let tls = settings("postgres://u@h/d?sslmode=require&sslrootcert=/ca.pem").tls().clone();
-        assert_eq!(tls.effective_mode(), TlsMode::VerifyCa);
-        assert_eq!(settings("postgres://u@h/d?sslmode=require").tls().effective_mode(), TlsMode::Require);
     }
 }

@@ -10,6 +10,10 @@ use super::{ChannelBinding, Secret, SettingsError, TlsMode, TlsSettings};
 const DEFAULT_CERTIFICATE: &str = "postgresql.crt";
 const DEFAULT_KEY: &str = "postgresql.key";
 
+/// The entry of [`Values`] which says that the URL's driver verifies the server with the system's CAs. It is not one of
+/// libpq's keywords, so only the translation of a driver's URL can set it.
+pub(super) const DRIVER_VERIFIES: &str = "driver_verifies";
+
 /// The TLS parameters that the public [`TlsSettings`] has no field for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct TlsOptions {
@@ -41,7 +45,7 @@ pub(crate) enum Roots {
 /// The files that one connection uses.
 #[derive(Debug)]
 pub(crate) struct Files {
-    /// The mode in effect: a root certificate turns `require` into `verify-ca`.
+    /// The mode of a handshake: a root certificate turns `prefer` and `require` into `verify-ca`.
     pub(crate) mode: TlsMode,
     pub(crate) roots: Roots,
     pub(crate) client: Option<(PathBuf, PathBuf)>,
@@ -60,7 +64,9 @@ impl Files {
         let default_crl = || options.default_file("root.crl").filter(|_| options.crl_directory.is_none());
         Self {
             mode: match settings.mode {
-                TlsMode::Require if roots != Roots::Unset => TlsMode::VerifyCa,
+                TlsMode::Prefer | TlsMode::Require if roots != Roots::Unset => TlsMode::VerifyCa,
+                // Mozilla's list then applies, and anyone can get a certificate from a public CA.
+                TlsMode::VerifyCa if roots == Roots::Unset => TlsMode::VerifyFull,
                 mode => mode,
             },
             client: settings.client.clone().or_else(default_client).filter(|_| !options.omits_client_certificate),
@@ -79,9 +85,12 @@ impl TlsOptions {
 pub(super) fn read(values: &Values, home: Option<&Path>) -> Result<(TlsSettings, TlsOptions), SettingsError> {
     let text = |keyword| values.get(keyword).map(|parameter| parameter.value.as_str()).filter(|text| !text.is_empty());
     let path = |keyword| text(keyword).map(PathBuf::from);
+    let names_roots = text("sslrootcert").is_some();
+    let driver_verifies = values.contains_key(DRIVER_VERIFIES) && text("sslmode") != Some("disable");
+    let implies_system_roots = driver_verifies && !names_roots;
     let options = TlsOptions {
         tries_plain_first: text("sslmode") == Some("allow"),
-        uses_system_roots: text("sslrootcert") == Some("system"),
+        uses_system_roots: implies_system_roots || text("sslrootcert") == Some("system"),
         omits_client_certificate: text("sslcertmode") == Some("disable"),
         omits_server_name: text("sslsni").is_some_and(|switch| !switch.starts_with('1')),
         key_password: text("sslpassword").map(|password| Secret(password.to_owned())),
@@ -109,6 +118,12 @@ pub(super) fn read(values: &Values, home: Option<&Path>) -> Result<(TlsSettings,
     };
     let is_mandatory = is_given("requiressl", "1") || is_given("sslnegotiation", "direct");
     let mode = if is_mandatory && matches!(mode, TlsMode::Disable | TlsMode::Prefer) { TlsMode::Require } else { mode };
+    let mode = match mode {
+        _ if implies_system_roots => TlsMode::VerifyFull,
+        // Under libpq's `prefer`, an impostor would only have to decline TLS to get the password.
+        TlsMode::Prefer if names_roots => TlsMode::VerifyCa,
+        mode => mode,
+    };
     if options.uses_system_roots && mode != TlsMode::VerifyFull {
         return Err(SettingsError::Unsupported {
             name: "sslrootcert=system with a weaker sslmode",

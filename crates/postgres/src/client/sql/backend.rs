@@ -55,7 +55,7 @@ impl Session {
     #[doc(hidden)]
     #[must_use]
     pub fn is_shared(&self) -> bool {
-        self.is_shared
+        self.endpoint.is_pooler
     }
 
     /// Unstable. Fails if the session [is shared](Self::is_shared). `work` names what needs a lock, a cursor or a slot
@@ -65,7 +65,7 @@ impl Session {
     /// A pooler has dropped the start-up options.
     #[doc(hidden)]
     pub fn require_own_backend(&self, work: &'static str) -> Result<(), Error> {
-        if self.is_shared { Err(Error::SharedBackend { work }) } else { Ok(()) }
+        if self.is_shared() { Err(Error::SharedBackend { work }) } else { Ok(()) }
     }
 }
 

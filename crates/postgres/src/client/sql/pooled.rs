@@ -77,7 +77,7 @@ fn usual_settings(statement_timeout: Duration) -> String {
 }
 
 /// Returns a call of `set_config` for each word of the form `name=value`.
-fn set_all(settings: &str, is_local: bool) -> String {
+pub(in crate::client) fn set_all(settings: &str, is_local: bool) -> String {
     let pairs = settings.split(' ').filter_map(|option| option.split_once('='));
     let calls = pairs.map(|(name, value)| format!("pg_catalog.set_config('{name}', '{value}', {is_local})"));
     Vec::from_iter(calls).join(", ")
@@ -144,7 +144,7 @@ impl Session {
 
     /// Makes a session of WAL mode stateless, because its start-up options have not arrived.
     pub(super) async fn share_backend(&mut self) -> Result<(), Error> {
-        self.is_shared = true;
+        self.endpoint.is_pooler = true;
         self.local_settings.get_or_insert_with(|| local_settings(self.statement_timeout));
         let defaults = self.text_row(OTHER_DEFAULTS).await?;
         if defaults.flag("is_read_only")? {

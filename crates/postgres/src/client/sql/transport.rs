@@ -54,7 +54,7 @@ pub(super) async fn log_in(
     let (client, connection) =
         config.connect_raw(transport, Negotiated).await.map_err(|error| Error::from_sql(error, Phase::Connecting))?;
     let skips_tls = !is_encrypted && settings.tls().mode == crate::client::connection::TlsMode::Prefer;
-    let endpoint = Endpoint { certificate_name, skips_tls, ..endpoint.clone() };
+    let endpoint = Endpoint { certificate_name, skips_tls, is_pooler: false, ..endpoint.clone() };
     let protection = if is_encrypted {
         Protection::with_tls(settings)
     } else if is_loopback || matches!(endpoint.host, Host::SocketFolder(_)) {

@@ -71,9 +71,6 @@ fn add_roots(store: &mut X509StoreBuilderRef, files: &Files) -> Result<(), Error
         Roots::Unset if files.mode == TlsMode::VerifyFull => {
             bundled_roots("psql would refuse to connect; set sslrootcert to the CA's file or to \"system\"")
         }
-        Roots::Unset if files.mode == TlsMode::VerifyCa => bundled_roots(
-            "sslmode=verify-ca then accepts any public certificate for any host; set sslrootcert to the CA's file",
-        ),
         Roots::Unset => Vec::new(),
     };
     roots.into_iter().try_for_each(|root| store.add_cert(root)).map_err(internal)
@@ -95,38 +92,30 @@ fn add_directory(store: &mut X509StoreBuilderRef, path: &Path) -> Result<bool, E
     Ok(true)
 }
 
-/// libpq silently skips a list that it cannot use. walpost skips it with a warning.
+/// libpq silently skips a list that it cannot use, and would then log in to a server with a revoked certificate.
 fn add_revocation_lists(store: &mut X509StoreBuilderRef, files: &Files, options: &TlsOptions) -> Result<(), Error> {
-    let skip = |path: &Path, cause: &str| {
-        warnings::weak_setting(
-            codes::TLS_CRL_IGNORED,
-            &format!("not checking the revocation list {}: {cause}", path.display()),
-        );
-    };
-    if files.roots == Roots::Unset && !files.mode.verifies() {
-        files.crl.iter().chain(&options.crl_directory).for_each(|path| skip(path, "set sslrootcert too"));
+    if files.crl.is_none() && options.crl_directory.is_none() {
         return Ok(());
     }
-    let mut has_list = false;
+    if !files.mode.verifies() {
+        return Err(Error::Tls { reason: "a revocation list needs its CA; set sslrootcert too".to_owned() });
+    }
     if let Some(path) = &files.crl {
         let lookup = store.add_lookup(X509Lookup::file()).map_err(internal)?;
         // The binding panics on a path that is not UTF-8 or contains a NUL.
-        has_list = path.to_str().is_some() && path.is_file() && lookup.load_crl_file(path, SslFiletype::PEM).is_ok();
-        if !has_list {
-            skip(path, "it is not a readable PEM file with a CRL; correct sslcrl");
+        let is_loaded =
+            path.to_str().is_some() && path.is_file() && lookup.load_crl_file(path, SslFiletype::PEM).is_ok();
+        if !is_loaded {
+            let reason = format!("{} is not a readable PEM file with a CRL; correct or remove sslcrl", path.display());
+            return Err(Error::Tls { reason });
         }
     }
-    if let Some(path) = &options.crl_directory {
-        if !add_directory(store, path)? {
-            // libpq refuses too, because it then finds no list for the issuer.
-            return Err(Error::Tls { reason: format!("sslcrldir {} is not a directory", path.display()) });
-        }
-        has_list = true;
+    if let Some(path) = &options.crl_directory
+        && !add_directory(store, path)?
+    {
+        return Err(Error::Tls { reason: format!("sslcrldir {} is not a directory", path.display()) });
     }
-    if has_list {
-        store.set_flags(X509VerifyFlags::CRL_CHECK | X509VerifyFlags::CRL_CHECK_ALL).map_err(internal)?;
-    }
-    Ok(())
+    store.set_flags(X509VerifyFlags::CRL_CHECK | X509VerifyFlags::CRL_CHECK_ALL).map_err(internal)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::client::connection::TlsMode;
+use crate::client::connection::tls_options::{Files, Roots};
 
 fn settings(text: &str) -> ConnectionSettings {
     read(text, |_| None).unwrap_or_else(|error| panic!("{text}: {error}"))
@@ -73,6 +74,49 @@ fn strictest_tls_parameter_wins_in_any_order() {
     let binding = settings("postgres://u@h/d?channel_binding=require&channel_binding=disable").tls().channel_binding;
     assert_eq!(binding, crate::client::connection::ChannelBinding::Require);
     assert!(read("postgres://u@h/d?sslmode=verify_full&sslmode=require", |_| None).is_err());
+}
+
+#[test]
+fn a_named_ca_is_enforced_unless_tls_is_disabled() {
+    for (mode, expected) in [
+        ("", TlsMode::VerifyCa),
+        ("&sslmode=allow", TlsMode::VerifyCa),
+        ("&sslmode=prefer", TlsMode::VerifyCa),
+        ("&sslmode=require", TlsMode::VerifyCa),
+        ("&sslmode=verify-full", TlsMode::VerifyFull),
+        ("&sslmode=disable", TlsMode::Disable),
+    ] {
+        let read = settings(&format!("postgres://u@h/d?sslrootcert=/ca.pem{mode}"));
+        assert_eq!(Files::find(read.tls(), &read.tls_options).mode, expected, "{mode}");
+        assert_ne!(read.tls().mode, TlsMode::Prefer, "a server could decline TLS under {mode:?}");
+    }
+}
+
+#[test]
+fn public_cas_vouch_only_for_the_right_host() {
+    let read = settings("postgres://u@h/d?sslmode=verify-ca");
+    assert_eq!(Files::find(read.tls(), &read.tls_options).mode, TlsMode::VerifyFull);
+}
+
+#[test]
+fn a_url_whose_driver_verifies_the_server_does_so_here() {
+    const JAVA: &str = "jdbc:postgresql://h/d?user=u&sslfactory=org.postgresql.ssl.DefaultJavaSSLFactory";
+    let own_ca = || Roots::File("/ca.pem".into());
+    for (url, ca_in_file, mode, roots) in [
+        ("ecto://u@h/d?ssl=true".to_owned(), None, TlsMode::VerifyFull, Roots::System),
+        ("ecto://u@h/d?ssl=true&sslmode=require".to_owned(), None, TlsMode::VerifyFull, Roots::System),
+        ("ecto://u@h/d?ssl=true".to_owned(), Some("/ca.pem"), TlsMode::VerifyFull, own_ca()),
+        ("ecto://u@h/d?ssl=false".to_owned(), None, TlsMode::Disable, Roots::Unset),
+        (JAVA.to_owned(), None, TlsMode::VerifyFull, Roots::System),
+        (format!("{JAVA}&sslmode=require"), None, TlsMode::VerifyFull, Roots::System),
+        (format!("{JAVA}&sslmode=require"), Some("/ca.pem"), TlsMode::VerifyCa, own_ca()),
+        (format!("{JAVA}&sslmode=disable"), None, TlsMode::Disable, Roots::Unset),
+    ] {
+        let file = |name: &str| ca_in_file.filter(|_| name == "PGSSLROOTCERT").map(str::to_owned);
+        let read = read_with_overrides(&url, file, |_| None).unwrap();
+        let files = Files::find(read.tls(), &read.tls_options);
+        assert_eq!((files.mode, files.roots), (mode, roots), "{url}");
+    }
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn tls(settings: &ConnectionSettings, endpoint: &Endpoint) -> TlsConfig {
     let Host::Name(host) = &endpoint.host else { return TlsConfig::disabled() };
     let files = Files::find(settings.tls(), &settings.tls_options);
     let mode = match files.mode {
-        TlsMode::Prefer if endpoint.skips_tls => SslMode::Disable,
+        _ if endpoint.skips_tls => SslMode::Disable,
         TlsMode::Disable => SslMode::Disable,
         TlsMode::Prefer => SslMode::Prefer,
         TlsMode::Require => SslMode::Require,
