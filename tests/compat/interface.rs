@@ -1,5 +1,5 @@
 //! Every command, flag, exit code, error code, configuration key, metric, HTTP route, JSON field, SQL function and
-//! chart value of a release still exists.
+//! chart value of a release still exists, unless the changelog lists it as removed.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -166,6 +166,17 @@ fn add_json_fields(names: &mut Names) {
     add("log", &ended.log);
 }
 
+/// Returns the names in backticks under the changelog's headings "Removed".
+fn removed_names() -> BTreeSet<String> {
+    let changelog = fs::read_to_string("CHANGELOG.md").unwrap();
+    let mut names = BTreeSet::new();
+    for rest in changelog.split("\n### Removed\n").skip(1) {
+        let section = rest.split("\n#").next().unwrap();
+        names.extend(section.split('`').skip(1).step_by(2).map(str::to_owned));
+    }
+    names
+}
+
 #[test]
 fn every_released_name_still_exists() {
     let mut names: Names = Exit::ALL.iter().map(|exit| format!("exit {} {exit:?}", exit.code())).collect();
@@ -179,9 +190,12 @@ fn every_released_name_still_exists() {
     let values = fs::read_to_string("deploy/helm/walpost/values.yaml").unwrap();
     add_chart_values(&mut names, "chart ", &Yaml::load_from_str(&values).unwrap()[0]);
     save("interface.txt", Vec::from_iter(names.iter().cloned()).join("\n") + "\n");
+    let removed = removed_names();
+    // A line ends with its name, as in `flag run --drain`.
+    let is_removed = |line: &str| line.rsplit(' ').next().is_some_and(|name| removed.contains(name));
     for release in releases() {
         let released = fs::read_to_string(release.join("interface.txt")).unwrap();
-        let missing: Vec<&str> = released.lines().filter(|name| !names.contains(*name)).collect();
+        let missing: Vec<&str> = released.lines().filter(|line| !names.contains(*line) && !is_removed(line)).collect();
         assert!(missing.is_empty(), "names of {} are gone: {missing:#?}", release.display());
     }
 }

@@ -118,6 +118,11 @@ fn sns_messages_are_as_released() {
 }
 
 #[test]
+fn pubsub_messages_are_as_released() {
+    assert_same_messages_on_new_server("pubsub");
+}
+
+#[test]
 fn redis_entries_are_as_released() {
     let server = Redis::start(Nodes::One, "stream-idmp-duration 3600").unwrap();
     assert_same_messages("redis", &server);

@@ -16,6 +16,7 @@ mod published_column;
 mod relay_records;
 mod relocation;
 mod removed_rows;
+mod rolling_update;
 mod row_facts;
 mod stored;
 mod support_tables;

@@ -8,7 +8,7 @@ use super::cache::{lock, services_folder};
 use super::process::run;
 use super::{Error, Result, Scratch};
 
-/// Returns the binary of a commit, with the webhook as its only destination.
+/// Returns the binary of a commit, with the default destinations.
 ///
 /// # Errors
 ///
@@ -45,7 +45,7 @@ fn export_commit(commit: &str, directory: &Path) -> Result<()> {
 fn build(source: &Path) -> Result<PathBuf> {
     let mut cargo = Command::new("cargo");
     cargo.current_dir(source).args(["build", "--quiet", "--locked", "--target-dir", "target"]);
-    cargo.args(["--package", "walpost", "--no-default-features", "--features", "webhook"]);
+    cargo.args(["--package", "walpost"]);
     cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false").env_remove("RUSTC_BOOTSTRAP");
     run(cargo, "cargo build of an earlier release")?;
     Ok(source.join("target/debug/walpost"))

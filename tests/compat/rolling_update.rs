@@ -1,0 +1,125 @@
+//! A rolling update from the last release, while writers commit, loses and reorders nothing. It needs no `init` first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+
+use walpost_testkit::consumer::Received;
+use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
+use walpost_testkit::relay::Says as _;
+use walpost_testkit::servers::{Postgres, PostgresEndpoint, released_binary, shared_kafka};
+
+use crate::support::rig::{LIMIT, WALPOST, eventually};
+
+/// Version 0.7.0.
+const RELEASE: &str = "95b5602b";
+
+/// Each writer has one key, and numbers its events from 0.
+const WRITERS: usize = 3;
+
+/// What a test needs to write events while it changes the deployment.
+struct Writers {
+    committed: [AtomicUsize; WRITERS],
+    is_stopping: AtomicBool,
+}
+
+impl Writers {
+    fn write(&self, writer: usize, url: &str, columns: &str) {
+        let server = PostgresEndpoint::at(url).unwrap();
+        while !self.is_stopping.load(Ordering::Relaxed) {
+            let number = self.committed[writer].load(Ordering::Relaxed);
+            let insert = format!(
+                "INSERT INTO outbox ({columns}) VALUES ('{ROUTE}', '{writer}', 'Changed', '{number}');
+                 SELECT pg_sleep(0.02)"
+            );
+            server.psql("shop", &insert).unwrap();
+            self.committed[writer].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn total(&self) -> usize {
+        self.committed.iter().map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+}
+
+/// Stops the writers, also if the test fails.
+struct Stop<'a>(&'a Writers);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.is_stopping.store(true, Ordering::Relaxed);
+    }
+}
+
+fn records(shop: &Ordinary) -> Vec<Received> {
+    shop.consumer(ROUTE).unwrap().read_to_end(LIMIT).unwrap().to_vec()
+}
+
+/// Waits until events that were committed after this call have been published.
+#[track_caller]
+fn await_progress(shop: &Ordinary, writers: &Writers, what: &str) {
+    let wanted = writers.total() + 5 * WRITERS;
+    eventually(what, || BTreeSet::from_iter(records(shop).iter().map(|record| record.header("id"))).len() >= wanted);
+}
+
+fn roll_to(shop: &mut Ordinary, program: &Path) {
+    shop.walpost.set_program(program);
+    for stopped in shop.roll().unwrap() {
+        stopped.assert_success();
+    }
+}
+
+fn update_under_writers(mut shop: Ordinary) {
+    shop.start_instances().unwrap();
+    let writers = Writers { committed: Default::default(), is_stopping: AtomicBool::new(false) };
+    let url = shop.url(Role::Application);
+    let columns = shop.columns;
+    thread::scope(|scope| {
+        let _stop = Stop(&writers);
+        for writer in 0..WRITERS {
+            let (writers, url) = (&writers, &url);
+            scope.spawn(move || writers.write(writer, url, columns));
+        }
+        await_progress(&shop, &writers, "the release to publish");
+
+        roll_to(&mut shop, Path::new(&*WALPOST));
+        await_progress(&shop, &writers, "this version to publish before init");
+        shop.call(&["status"]).unwrap().assert_success();
+
+        shop.call_as(Role::Owner, &["init", "--grant-to", Role::Relay.name()]).unwrap().assert_success();
+        await_progress(&shop, &writers, "this version to publish after init");
+    });
+    shop.call(&["wait"]).unwrap().assert_success();
+
+    // The instances have stopped cleanly, so there is no duplicate either.
+    let mut published: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for record in records(&shop) {
+        published.entry(record.key_text()).or_default().push(record.value_text());
+    }
+    for (writer, committed) in writers.committed.iter().enumerate() {
+        let expected = Vec::from_iter((0..committed.load(Ordering::Relaxed)).map(|number| number.to_string()));
+        assert_eq!(published[&writer.to_string()], expected, "the key {writer}");
+    }
+    let status = shop.call(&["status"]).unwrap();
+    status.assert_success();
+    assert!(!status.output.says("walpost init"), "{}", status.output);
+}
+
+fn update_each_set_up(mode: Mode) {
+    let release = released_binary(RELEASE).unwrap();
+    update_under_writers(Ordinary::prepare(&release, mode).unwrap());
+    update_under_writers(Ordinary::prepare_long_form(&release, mode, Postgres::builder(), shared_kafka()).unwrap());
+}
+
+#[test]
+#[ignore = "slow: builds the last release"]
+fn wal_mode_keeps_publishing_through_an_update_from_the_last_release() {
+    update_each_set_up(Mode::Wal);
+}
+
+#[test]
+#[ignore = "slow: builds the last release"]
+fn poll_mode_keeps_publishing_through_an_update_from_the_last_release() {
+    update_each_set_up(Mode::Poll);
+}
