@@ -131,8 +131,6 @@ configs:
 
       [sink.kafka]
       "bootstrap.servers" = "kafka:9092"
-      # Set "lz4" to save bandwidth, once all consumers can read it.
-      "compression.type" = "none"
 
       [sink.topic_creation]
       "default.partitions" = 3

@@ -15,9 +15,9 @@ pub(crate) enum Contestant {
     Producer,
     /// walpost with the null sink, which discards all records.
     Null,
-    /// walpost publishing to Kafka, at least once.
+    /// walpost publishing to Kafka, at least once and with lz4.
     Kafka,
-    /// The same, with `"compression.type" = "none"` in place of lz4.
+    /// The same without compression, which is the default.
     Uncompressed,
     /// walpost publishing to Kafka, with the checkpoint in the same Kafka transactions as the events.
     ExactlyOnce,

@@ -73,7 +73,7 @@ impl<'a> Setup<'a> {
         }
         if contestant.polls() && contestant.is_walpost() {
             let config = poll::config(&outbox.database, &[("route.topic.replacement", &setup.route())]);
-            setup.relays.push(Walpost::new(testbed.program(contestant), &config.kafka(&setup.bootstrap()))?);
+            setup.relays.push(Walpost::new(testbed.program(contestant), &setup.kafka(config))?);
         }
         testbed.wait_until_idle()?;
         Ok(setup)
@@ -195,6 +195,12 @@ impl<'a> Setup<'a> {
         Ok(walpost)
     }
 
+    /// Adds the Kafka sink. It compresses as the tuned peers do, so that the brokers have the same work.
+    fn kafka(&self, config: Config) -> Config {
+        let codec = if self.contestant == Contestant::Uncompressed { "none" } else { "lz4" };
+        config.kafka(&self.bootstrap()).set("sink.kafka", "compression.type", &toml_string(codec))
+    }
+
     /// Returns a minimal configuration, so that the benchmark measures the defaults.
     fn config(&self, publication: &str) -> Config {
         let config = Config::new(&self.outbox.database.url(), &self.slot(publication))
@@ -202,12 +208,9 @@ impl<'a> Setup<'a> {
             .set("log", "format", r#""json""#)
             .outbox(TABLE, &[("route.topic.replacement", &self.route())]);
         let Some(topics) = &self.topics else { return config.set("sink", "type", r#""null""#) };
-        let config = self.testbed.contracts.configure(config.kafka(&self.bootstrap()), self.contestant);
+        let config = self.testbed.contracts.configure(self.kafka(config), self.contestant);
         if self.contestant == Contestant::Backfill {
             return config.outbox_key("backfill", r#"{ order_by = "created_at" }"#);
-        }
-        if self.contestant == Contestant::Uncompressed {
-            return config.set("sink.kafka", "compression.type", r#""none""#);
         }
         if self.contestant == Contestant::Unstreamed {
             return config.set("source", "streaming", "false");

@@ -54,10 +54,6 @@ pub(crate) fn sink(mut properties: Properties, (servers, creates_topics): (Optio
     }
     sasl::import(&mut properties, servers.unwrap_or_default(), draft);
     security::import(&mut properties, draft);
-    if properties.get("compression.type").is_none() {
-        draft.comment("compression.type: Connect does not compress by default, so the consumers may lack the codecs.");
-        draft.option("compression.type", "none");
-    }
     compression_level(&mut properties, draft);
     let rest: Vec<(String, String)> =
         properties.remaining.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();

@@ -81,7 +81,8 @@ const DEFAULTS: &[(&str, &str)] = &[
     // Matches Kafka's Java client, and therefore Debezium. librdkafka's default hashes keys differently, which would
     // break per-key order across a migration.
     ("partitioner", "murmur2_random"),
-    ("compression.type", "lz4"),
+    // Matches the Java client. A consumer that lacks the codec, such as KafkaJS, stops at the first compressed batch.
+    ("compression.type", "none"),
     ("batch.size", "1000000"),
     ("batch.num.messages", "10000"),
     // The Java client's default for max.request.size.
@@ -405,7 +406,7 @@ pub(crate) mod tests {
             ("delivery.timeout.ms", "0"),
             ("partitioner", "murmur2_random"),
             ("allow.auto.create.topics", "false"),
-            ("compression.type", "lz4"),
+            ("compression.type", "none"),
             ("message.max.bytes", "1048576"),
             ("client.id", "walpost"),
             ("queue.buffering.max.messages", "1000"),

@@ -31,7 +31,6 @@ config:
     type: kafka
     # kafka:
     #   bootstrap.servers: kafka:9092
-    #   compression.type: none # The default is lz4, which KafkaJS cannot read without a plugin.
   http:
     # The probes and the PodMonitor use this port. Use "[::]:9464" in an IPv6 cluster.
     listen: "0.0.0.0:9464"

@@ -27,7 +27,7 @@ fn samples() -> [(&'static str, String); 5] {
     let (_, shown) =
         blocks(section(&tutorial, "2. Write the configuration"), "console")[0].split_once("[source]").unwrap();
     let mut packaged = read("deploy/systemd/walpost.toml");
-    for key in ["layout", "type_header", "\"compression.type\""] {
+    for key in ["layout", "type_header"] {
         packaged = packaged.replace(&format!("# {key} ="), &format!("{key} ="));
     }
     [
@@ -42,8 +42,8 @@ fn samples() -> [(&'static str, String); 5] {
 #[test]
 fn all_files_give_the_readmes_record_on_a_new_database() {
     for (name, text) in samples() {
-        let is_uncompressed = text.contains(r#""compression.type" = "none""#) || !text.contains("[sink.kafka]");
-        assert!(is_uncompressed && text.contains(r#"on_closed_route = "defer""#), "{name}");
+        assert!(!text.contains("compression"), "{name}");
+        assert!(text.contains(r#"on_closed_route = "defer""#), "{name}");
         assert!(text.contains(r#"layout = "debezium""#), "{name}");
         let shop = Ordinary::before_migration(&*WALPOST, Mode::Wal).unwrap();
         let of_server = ["url =", "password_file =", "sslmode =", "sslrootcert ="];
@@ -118,7 +118,7 @@ fn both_examples_of_the_chart_set_up_a_new_database() {
         write_event(&shop);
         run_container(&shop, release.pod(), &["run", "--drain"]);
         assert_is_readmes(&shop.consumer(ROUTE).unwrap().read_count(1, LIMIT).unwrap()[0], "chart");
-        assert!(release.config().contains(r#""compression.type" = "none""#), "{}", release.config());
+        assert!(!release.config().contains("compression"), "{}", release.config());
     }
 }
 

@@ -61,7 +61,8 @@ fn a_new_file_for_walposts_own_tables_keeps_their_columns() {
         rig.walpost.configure_as(&generate(&rig, options).file).unwrap();
         rig.call(&["init", "--with-outbox"]).assert_success();
         let again = generate(&rig, options);
-        again.assert_has(&[expected, "\"compression.type\" = \"none\""]);
+        again.assert_has(&[expected]);
+        assert!(!again.file.contains("compression"), "{}", again.file);
         again.assert_decisions(&rig, &[]);
         assert!(!again.file.contains("does not use these columns"), "{}", again.file);
         rig.call(&["init"]).assert_said(0, &["already set up"]);

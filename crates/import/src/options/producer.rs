@@ -65,8 +65,7 @@ pub(super) const PRODUCER: Group = Group {
         "max.request.size", "1048576", "" .. "", Same: "becomes `message.max.bytes`.";
         "batch.size", "16384", "" .. "", Same: "set in `[sink.kafka]`. The default is 1 MB.";
         "linger.ms", "0", "" .. "", Same: "set in `[sink.kafka]`. By default it adapts to the load, from 0 to 20 ms.";
-        "compression.type", "none", "" .. "", Same:
-            "set in `[sink.kafka]`. The importer always writes it, because walpost's own default is lz4.";
+        "compression.type", "none", "" .. "", Same: "set in `[sink.kafka]`.";
         "compression.gzip.level", "", "" .. "", Same: "becomes `compression.level`.";
         "compression.lz4.level", "", "" .. "", Same: "becomes `compression.level`.";
         "compression.zstd.level", "", "" .. "", Same: "becomes `compression.level`.";

@@ -195,7 +195,7 @@ fn reason(class: Class, code: Code, record: &Undelivered<'_>) -> String {
         ),
         (_, Code::UnsupportedForMessageFormat | Code::UnsupportedCompressionType) => format!(
             "{summary}: the broker does not accept the compression codec or the record format; set \
-             \"compression.type\" = \"none\" under [sink.kafka] (the default is lz4, which Azure Event Hubs rejects)"
+             \"compression.type\" = \"none\" under [sink.kafka]"
         ),
         (_, Code::PolicyViolation) => format!(
             "{summary}: the broker is throttling the producer or enforcing a quota; retrying. If this continues, check \

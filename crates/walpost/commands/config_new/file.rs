@@ -191,10 +191,6 @@ pub(super) fn sink(draft: &mut Draft, sink: &NewSink, is_new_outbox: bool) {
             draft.key("type", "kafka");
             draft.section("[sink.kafka]", "");
             draft.key("\"bootstrap.servers\"", brokers);
-            draft.comment(
-                "Set \"lz4\" to save bandwidth, once all consumers can read it. KafkaJS needs a plugin for that.",
-            );
-            draft.key("\"compression.type\"", "none");
         }
         NewSink::Stdout if is_new_outbox => draft.key("type", "stdout"),
         NewSink::Stdout => {

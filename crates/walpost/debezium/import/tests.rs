@@ -108,11 +108,10 @@ fn import_json_for(options: &str, purpose: Purpose) -> Imported {
 
 #[test]
 fn the_connectors_compression_is_kept() {
-    for (options, codec) in [("", "none"), (r#","producer.override.compression.type":"zstd""#, "zstd")] {
-        let toml = import_json(options).toml;
-        assert_eq!(toml.matches("\"compression.type\" = ").count(), 1, "{toml}");
-        assert!(toml.contains(&format!("\"compression.type\" = \"{codec}\"")), "{toml}");
-    }
+    let toml = import_json("").toml;
+    assert!(!toml.contains("compression.type"), "{toml}");
+    let toml = import_json(r#","producer.override.compression.type":"zstd""#).toml;
+    assert_eq!(toml.matches(r#""compression.type" = "zstd""#).count(), 1, "{toml}");
 }
 
 #[test]
