@@ -46,8 +46,8 @@ const KEYS: &[Key] = &[
         is_required: false,
         samples: [r#""europe-west1""#, r#""us-central1""#],
         doc: &[
-            "The region to publish in. Set it, because Pub/Sub keeps the order of a key only within one region. Without",
-            "it, walpost uses the global endpoint, and warns.",
+            "The region to publish in. Pub/Sub keeps the order of a key only within one region, so it is required",
+            "unless `endpoint` or `PUBSUB_EMULATOR_HOST` is set.",
         ],
     },
     Key {

@@ -32,7 +32,7 @@ pub struct Kind {
     pub has_reader: bool,
     /// Whether its messages carry the [deduplication ID](crate::Message::deduplication_id).
     pub has_deduplication_id: bool,
-    /// The optional keys that `config new` asks the user to set.
+    /// The keys that only an unusual set-up can omit. `config new` asks the user to set them.
     pub recommended_keys: &'static [&'static str],
     /// How to import the matching sink of Debezium Server.
     pub debezium: DebeziumSink,

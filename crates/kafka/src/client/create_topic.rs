@@ -4,13 +4,25 @@
 
 use std::ffi::{CStr, CString};
 use std::ptr;
+use std::time::Duration;
 
+use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifier};
 use rdkafka::bindings as c;
+use rdkafka::client::DefaultClientContext;
 use rdkafka::types::RDKafkaErrorCode as Code;
+use tokio::runtime::Handle;
 
+use super::topic_configs::value_of;
 use crate::settings::Settings;
 
 const TIMEOUT_MS: i32 = 10_000;
+
+/// The time limit for each step of reading a broker's defaults.
+const DEFAULTS_TIMEOUT_MS: u16 = 2000;
+
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+
+type Admin = AdminClient<DefaultClientContext>;
 
 /// A topic to create. A number of -1 stands for the broker's default.
 pub(crate) struct NewTopic<'a> {
@@ -28,14 +40,43 @@ pub(crate) struct Refusal {
 
 impl NewTopic<'_> {
     /// Returns `false` if the topic exists already. Blocks the thread.
+    ///
+    /// A topic with three replicas gets `min.insync.replicas=2`. With Kafka's default of 1, a broker acknowledges a
+    /// record that only it has.
     pub(crate) fn create(&self, settings: &Settings) -> Result<bool, Refusal> {
-        let refusal = |code, reason: &str| Refusal { code, reason: reason.to_owned() };
-        let invalid = || refusal(Code::InvalidConfig, "its name or one of its settings is invalid");
         let admin = super::admin(settings)
             .map_err(|error| refusal(Code::InvalidConfig, &super::creation_error_message(&error)))?;
+        if self.may_need_min_in_sync() {
+            let broker = broker_config(&admin);
+            if self.needs_min_in_sync(|name| value_of(broker.as_ref()?, name)?.parse().ok()) {
+                match self.request(&admin, &[&self.config[..], &[(MIN_IN_SYNC, "2")]].concat()) {
+                    // Some services choose this setting themselves.
+                    Err(Refusal { code: Code::PolicyViolation | Code::InvalidConfig, .. }) => {}
+                    outcome => return outcome,
+                }
+            }
+        }
+        self.request(&admin, &self.config)
+    }
+
+    fn may_need_min_in_sync(&self) -> bool {
+        !matches!(self.replication_factor, 1 | 2) && self.config.iter().all(|(name, _)| *name != MIN_IN_SYNC)
+    }
+
+    /// A stricter default of the brokers stays. With too few replicas, the setting would block every write.
+    fn needs_min_in_sync(&self, broker_default: impl Fn(&str) -> Option<i32>) -> bool {
+        let replicas = match self.replication_factor {
+            -1 => broker_default("default.replication.factor"),
+            replicas => Some(replicas),
+        };
+        replicas >= Some(3) && broker_default(MIN_IN_SYNC).is_none_or(|default| default < 2)
+    }
+
+    fn request(&self, admin: &Admin, config: &[(&str, &str)]) -> Result<bool, Refusal> {
+        let invalid = || refusal(Code::InvalidConfig, "its name or one of its settings is invalid");
         let text = |text: &str| CString::new(text).map_err(|_| invalid());
         let name = text(self.name)?;
-        let config = self.config.iter().map(|(name, value)| Ok((text(name)?, text(value)?)));
+        let config = config.iter().map(|(name, value)| Ok((text(name)?, text(value)?)));
         let config: Vec<(CString, CString)> = config.collect::<Result<_, _>>()?;
         let client = admin.inner().native_ptr();
         // SAFETY: `admin` outlives the queue. librdkafka copies the strings and the topic, and each object is destroyed
@@ -66,6 +107,22 @@ impl NewTopic<'_> {
     }
 }
 
+fn refusal(code: Code, reason: &str) -> Refusal {
+    Refusal { code, reason: reason.to_owned() }
+}
+
+/// Returns the settings of one broker. They have no entries without the ACL `DescribeConfigs` on the cluster.
+fn broker_config(admin: &Admin) -> Option<ConfigResource> {
+    // SAFETY: the client outlives the call.
+    let broker = unsafe { c::rd_kafka_controllerid(admin.inner().native_ptr(), DEFAULTS_TIMEOUT_MS.into()) };
+    if broker < 0 {
+        return None;
+    }
+    let options = AdminOptions::new().request_timeout(Some(Duration::from_millis(DEFAULTS_TIMEOUT_MS.into())));
+    let described = Handle::current().block_on(admin.describe_configs(&[ResourceSpecifier::Broker(broker)], &options));
+    described.ok()?.pop()?.ok()
+}
+
 /// # Safety
 /// The event must be the result of a request for one topic.
 unsafe fn outcome_of(event: *mut c::rd_kafka_event_t) -> Refusal {
@@ -81,5 +138,29 @@ unsafe fn outcome_of(event: *mut c::rd_kafka_event_t) -> Refusal {
         let code = Code::from(error);
         let reason = (!reason.is_null()).then(|| CStr::from_ptr(reason).to_string_lossy().into_owned());
         Refusal { code, reason: reason.unwrap_or_else(|| code.to_string()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_topic_with_three_replicas_and_no_stricter_setting_gets_min_in_sync() {
+        for (replication_factor, config, broker, expected) in [
+            (3, &[][..], None, true),
+            (3, &[], Some((1, 1)), true),
+            (-1, &[], Some((3, 1)), true),
+            (5, &[], Some((5, 3)), false),
+            (3, &[(MIN_IN_SYNC, "1")], None, false),
+            (2, &[], Some((3, 1)), false),
+            (-1, &[], Some((1, 1)), false),
+            (-1, &[], None, false),
+        ] {
+            let topic = NewTopic { name: "orders", partitions: 1, replication_factor, config: config.to_vec() };
+            let default = |name: &str| broker.map(|(factor, min)| if name == MIN_IN_SYNC { min } else { factor });
+            let is_set = topic.may_need_min_in_sync() && topic.needs_min_in_sync(default);
+            assert_eq!(is_set, expected, "{replication_factor} {config:?} {broker:?}");
+        }
     }
 }

@@ -317,7 +317,6 @@ mod tests {
     #[test]
     fn endpoint_without_a_region_gets_a_warning() {
         for (key, value, is_unsafe) in [
-            ("timeout_ms", "1", true),
             ("endpoint", "https://PubSub.googleapis.com:443", true),
             ("endpoint", "https://pubsub-private.p.googleapis.com", true),
             ("endpoint", "http://emulator:8085", true),

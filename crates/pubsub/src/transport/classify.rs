@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     fn options() -> Options {
-        Options::new(&Values::from([("project", "shop"), ("concurrency", "1")]), None).unwrap()
+        Options::new(&Values::from([("project", "shop"), ("region", "us-east1"), ("concurrency", "1")]), None).unwrap()
     }
 
     #[test]

@@ -11,8 +11,6 @@ use walpost_sink::{TLS_KEYS, Values};
 /// Google's clients use the emulator that this variable names. Ignoring it would send a test's events to Google.
 pub(super) const EMULATOR_VARIABLE: &str = "PUBSUB_EMULATOR_HOST";
 
-const GLOBAL_ENDPOINT: &str = "https://pubsub.googleapis.com";
-
 pub(super) struct Options {
     pub(super) project: String,
     pub(super) endpoint: Uri,
@@ -89,10 +87,12 @@ fn endpoint(values: &Values, emulator: Option<&str>) -> Result<Uri, OptionError>
         let reason = format!("the variable {EMULATOR_VARIABLE} is invalid; write HOST:PORT, or unset it");
         return parse_origin(&url).ok_or_else(|| OptionError::new("endpoint", reason));
     }
-    let url = match region {
-        Some(region) => format!("https://{region}-pubsub.googleapis.com"),
-        None => GLOBAL_ENDPOINT.to_owned(),
+    let Some(region) = region else {
+        let reason = "[config_missing_key] Pub/Sub keeps the order of a key only within one region; add \
+                      region = \"europe-west1\", or the region that is nearest to the relay";
+        return Err(OptionError::new("region", reason));
     };
+    let url = format!("https://{region}-pubsub.googleapis.com");
     parse_origin(&url).ok_or_else(|| OptionError::new("region", "write a region such as europe-west1"))
 }
 
@@ -130,7 +130,8 @@ mod tests {
     fn only_an_endpoint_with_tls_gets_a_token() {
         const REGION: (&str, &str) = ("region", "europe-west1");
         for (pairs, emulator, origin) in [
-            (&[][..], None, "https://pubsub.googleapis.com"),
+            (&[("endpoint", "https://pubsub.googleapis.com")][..], None, "https://pubsub.googleapis.com"),
+            (&[], Some("e:2"), "http://e:2"),
             (&[REGION], Some(""), "https://europe-west1-pubsub.googleapis.com"),
             (&[REGION, ("credentials_file", "/key")], Some("[::1]:8085"), "http://[::1]:8085"),
             (&[REGION, ("endpoint", "https://h:1/")], Some("e:2"), "https://h:1"),
@@ -159,5 +160,6 @@ mod tests {
             assert_eq!(options(pairs, None).err().unwrap().option, pairs[0].0);
         }
         assert!(options(&[], Some("a b")).is_err());
+        assert_eq!(options(&[], None).err().unwrap().option, "region");
     }
 }

@@ -79,6 +79,7 @@ fn sample(section: &Section, key: &Key, value: &str) -> String {
         let has_partitions = key.name == "partitions" && value != "0";
         let is_needed = |other: &&walpost_sink::Key| {
             other.is_required
+                || kind.recommended_keys.contains(&other.name)
                 || PAIRED_KEYS.iter().any(|group| group.contains(&key.name) && group.contains(&other.name))
         };
         for other in kind.keys().filter(is_needed).filter(|other| other.name != key.name) {

@@ -321,7 +321,8 @@ fn carries_over_oauth_kerberos_and_iam_logins() {
 #[test]
 fn options_that_change_the_ordering_keys_of_pubsub_need_a_decision() {
     for option in ["ordering.enabled=false", "ordering.key=all", "null.key=none"] {
-        let sink = "debezium.sink.type=pubsub\ndebezium.sink.pubsub.project.id=shop";
+        let sink =
+            "debezium.sink.type=pubsub\ndebezium.sink.pubsub.project.id=shop\ndebezium.sink.pubsub.region=us-east1";
         let imported = import(&format!("{}{sink}\ndebezium.sink.pubsub.{option}\n", server()));
         assert_eq!(imported.undecided.len(), 2, "{}", imported.toml);
     }
