@@ -52,6 +52,56 @@ fn duplicate_of_an_entry_that_the_replica_lacks_does_not_count_as_delivered() {
     shop.expect(&server, 6);
 }
 
+/// Returns a shop whose file lacks `replicas`, and the proxy through which the replica reaches the primary.
+fn shop_with_online_replica(mode: &str, server: &Redis) -> (Shop, Proxy) {
+    let mut shop = Shop::open(mode, server, server.port());
+    shop.rig.configure(|config| server.configure(config, &server.ports()).unset(SECTION, "replicas"));
+    shop.set(SECTION, "timeout_ms", "1500");
+    let replication = Proxy::to_port(server.port()).unwrap();
+    server.query::<()>(1, &format!("REPLICAOF 127.0.0.1 {}", replication.port())).unwrap();
+    eventually("the replica", || server.query::<String>(1, "INFO replication").unwrap().contains("link_status:up"));
+    eventually("the primary", || shows(server, "INFO replication", "state=online"));
+    (shop, replication)
+}
+
+#[test]
+fn failover_to_a_lagging_replica_loses_nothing_by_default() {
+    for mode in MODES {
+        let mut server = Redis::start(Nodes::Replicated, "").unwrap();
+        let (mut shop, replication) = shop_with_online_replica(mode, &server);
+        shop.write(1, "1");
+        shop.call("run --drain").assert_success();
+        assert!(!shop.call("check").output.contains("destination_unsafe"));
+
+        replication.stall();
+        shop.write(5, "1");
+        let relay = shop.rig.start();
+        relay.wait_for_log("0 replicas", LIMIT).unwrap();
+        // The old primary stays down, so the new one has no replica to wait for.
+        server.kill().unwrap();
+        shop.expect(&server, 6);
+    }
+}
+
+#[test]
+fn replica_needs_no_append_only_file_by_default_and_still_counts_after_it_has_vanished() {
+    let server = Redis::start(Nodes::Replicated, "").unwrap();
+    let (mut shop, replication) = shop_with_online_replica("wal", &server);
+    server.query::<()>(1, "CONFIG SET appendonly no").unwrap();
+    let relay = shop.rig.start();
+    shop.write(1, "1");
+    shop.call("wait").assert_success();
+
+    replication.stall();
+    server.query::<()>(0, "CLIENT KILL TYPE replica").unwrap();
+    eventually("the disconnection", || shows(&server, "INFO replication", "connected_slaves:0"));
+    shop.write(1, "1");
+    relay.wait_for_log("0 replicas … has had 1", LIMIT).unwrap();
+    server.query::<()>(1, &format!("REPLICAOF 127.0.0.1 {}", server.port())).unwrap();
+    shop.call("wait").assert_success();
+    shop.expect(&server, 2);
+}
+
 #[test]
 fn check_and_run_report_settings_that_lose_events_and_full_memory_only_delays() {
     let (mut shop, server) = shop_and_server("appendonly no");

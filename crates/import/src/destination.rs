@@ -86,7 +86,8 @@ fn write_key(kind: &Kind, key: &Key, value: Option<&str>, draft: &mut Draft) {
         ValueType::Url | ValueType::Urls => value.contains(['@', '?']),
         _ => false,
     };
-    let is_numeric = matches!(key.value, ValueType::Number { .. } | ValueType::Millis { .. });
+    let is_numeric =
+        matches!(key.value, ValueType::Number { .. } | ValueType::OptionalNumber { .. } | ValueType::Millis { .. });
     if let Some(Ok(number)) = value.filter(|_| is_numeric).map(str::parse::<u32>) {
         return draft.raw(key.name, &number.to_string());
     }

@@ -68,10 +68,13 @@ const KEYS: &[Key] = &[
     },
     Key {
         name: "replicas",
-        value: ValueType::Number { default: 0, max: 100 },
+        value: ValueType::OptionalNumber { max: 100 },
         is_required: false,
         samples: ["1", "2"],
-        doc: &["How many replicas must have an event before it counts as delivered. Set it to the number of replicas."],
+        doc: &[
+            "How many replicas must have an event before it counts as delivered. By default, the relay waits for all",
+            "that are online, and for 30 seconds for one that has vanished. With 0, a failover can lose events.",
+        ],
     },
     Key {
         name: "fsync",
@@ -79,8 +82,8 @@ const KEYS: &[Key] = &[
         is_required: false,
         samples: ["false", "true"],
         doc: &[
-            "Whether an event must be in the append-only files of the primary and those replicas. It needs Redis",
-            "7.2. Turn it off only for a service without such files.",
+            "Whether an event must be in the append-only files of the primary, and of the replicas if `replicas` is set.",
+            "It needs Redis 7.2. Turn it off only for a service without such files.",
         ],
     },
     TIMEOUT_KEY,

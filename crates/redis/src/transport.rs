@@ -4,6 +4,7 @@ mod check;
 mod classify;
 mod entry;
 mod link;
+mod online_replicas;
 mod options;
 mod reader;
 mod writer;
@@ -156,7 +157,11 @@ impl Connection for Streams {
     }
 
     fn probe(self: Arc<Self>) -> Pending<()> {
-        Box::pin(async move { self.first.link.probe().await })
+        Box::pin(async move {
+            self.first.link.probe().await?;
+            // A replica that was removed while the relay is idle must not delay the next event.
+            online_replicas::count(&self.first.link).await.map(drop)
+        })
     }
 
     fn check(self: Arc<Self>, topics: Vec<String>) -> Pending<Vec<Finding>> {

@@ -110,6 +110,8 @@ pub enum ValueType {
     Flag { default: bool },
     /// An integer, which may be zero only if its default is.
     Number { default: u64, max: u64 },
+    /// An integer without a default.
+    OptionalNumber { max: u64 },
     /// A positive duration.
     Millis { default: u64, max: u64 },
     /// A nested section of strings under any names.

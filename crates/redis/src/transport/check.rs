@@ -103,9 +103,9 @@ fn check_info(link: &Link, subject: &str, info: &str) -> Vec<Finding> {
     }
     let listed = if link.is_cluster { 0 } else { options.servers.nodes.len() as u64 - 1 };
     let replicas = field("connected_slaves").parse().unwrap_or(0).max(listed);
-    if link.is_primary && options.replicas < replicas {
+    if link.is_primary && options.replicas.is_some_and(|fixed| fixed < replicas) {
         let warning = "a failover to its replica can lose acknowledged events, even a planned one";
-        findings.push(unsafe_setting(subject, warning, format!("set sink.redis.replicas to {replicas}")));
+        findings.push(unsafe_setting(subject, warning, format!("set sink.redis.replicas to {replicas}, or remove it")));
     }
     findings
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Placeholder, Scheme, Servers, Template, Values};
 
+use super::online_replicas::OnlineReplicas;
+
 const REDIS: Scheme = Scheme { name: "redis", port: 6379 };
 pub(super) const REDISS: Scheme = Scheme { name: "rediss", port: 6379 };
 
@@ -16,7 +18,10 @@ pub(super) struct Options {
     pub(super) max_age_ms: u64,
     /// 0 if they are not trimmed by length.
     pub(super) max_length: u64,
-    pub(super) replicas: u64,
+    /// `None` stands for those in `online`.
+    pub(super) replicas: Option<u64>,
+    /// It outlives the connections, because a vanished replica ends them.
+    pub(super) online: OnlineReplicas,
     pub(super) needs_fsync: bool,
     pub(super) timeout: Duration,
 }
@@ -24,6 +29,11 @@ pub(super) struct Options {
 impl Options {
     pub(super) fn trims(&self) -> bool {
         self.max_age_ms > 0 || self.max_length > 0
+    }
+
+    /// Returns the number of replicas that the configuration requires.
+    pub(super) fn fixed_replicas(&self) -> u64 {
+        self.replicas.unwrap_or(0)
     }
 
     pub(super) fn new(values: &Values) -> Result<Self, OptionError> {
@@ -38,7 +48,8 @@ impl Options {
             stream: Template::parse("stream", stream, &[Placeholder::Topic, Placeholder::Partition], values)?,
             max_age_ms: values.number("max_age_ms"),
             max_length: values.number("max_length"),
-            replicas: values.number("replicas"),
+            replicas: values.text("replicas").map(|_| values.number("replicas")),
+            online: OnlineReplicas::default(),
             needs_fsync: values.text("fsync") != Some("false"),
             timeout: Duration::from_millis(values.number("timeout_ms")),
             servers,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use redis::{Cmd, Value};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -10,9 +11,9 @@ use walpost_core::problem::hint::Hint;
 use walpost_sink::{ErrorKind, Message, Node, SendError};
 
 use super::classify::{Failure, lost, reply};
-use super::entry;
 use super::link::Link;
 use super::options::Options;
+use super::{entry, online_replicas};
 
 const SCRIPT: &str = include_str!("append.lua");
 const TRIM_SCRIPT: &str = include_str!("trim.lua");
@@ -30,6 +31,9 @@ const OPEN_BATCHES: usize = 2;
 /// A batch ends with the run that reaches one of these.
 const BATCH_RUNS: usize = super::CONCURRENCY / OPEN_BATCHES;
 const BATCH_BYTES: usize = 4 << 20;
+
+/// How long a new connection waits for the replicas.
+const START_WAIT: Duration = Duration::from_millis(500);
 
 /// The lowest value of `proto-max-bulk-len`, and its default.
 const MIN_VALUE_LIMIT: usize = 1 << 20;
@@ -54,11 +58,14 @@ impl Writer {
     pub(super) async fn start(link: Link) -> Result<Self, SendError> {
         if let Some(wait) = wait_command(&link.options, 1).filter(|_| link.is_primary) {
             let mut copies = copies(&link, link.query(&wait).await?)?;
-            if link.options.needs_fsync && link.options.replicas > 0 {
+            if link.options.needs_fsync && link.options.fixed_replicas() > 0 {
                 let unfit = tokio::time::timeout(link.options.timeout / 4, replicas_without_aof(&link)).await;
                 copies.replicas = copies.replicas.saturating_sub(unfit.unwrap_or_default());
             }
             require_replicas(&link, copies)?;
+        }
+        if link.is_primary {
+            online_replicas::wait(&link, online_replicas::count(&link).await?, START_WAIT).await?;
         }
         let link = Arc::new(link);
         let (queue, jobs) = mpsc::unbounded_channel();
@@ -216,21 +223,32 @@ async fn write(link: &Link, scripts: &[Vec<Job>], streams: &Streams) -> Result<V
     let mut timeout = options.timeout;
     // A replica reports its fsync only once a second, or when it is asked. WAITAOF asks once, before the replica has
     // synced, unless WAIT has already waited for the replica.
-    if options.needs_fsync && options.replicas > 0 {
+    if options.needs_fsync && options.fixed_replicas() > 0 {
         timeout /= 2;
-        commands.cmd("WAIT").arg(options.replicas).arg(timeout.as_millis().max(1).to_string());
+        commands.cmd("WAIT").arg(options.fixed_replicas()).arg(timeout.as_millis().max(1).to_string());
     }
     if let Some(wait) = wait_command(options, timeout.as_millis().max(1)) {
         commands.add_command(wait);
     }
-    let replies = link.exchange(&commands).await?;
+    let info = online_replicas::info_command(link);
+    let has_info = info.is_some();
+    if let Some(info) = info {
+        commands.add_command(info);
+    }
+    let mut replies = link.exchange(&commands).await?;
+    let online = replies.pop_if(|_| has_info).map_or(0, |info| online_replicas::count_in(link, info));
     if options.trims() && replies.iter().any(is_out_of_memory) {
         streams.trim(link).await?;
     }
     let mut replies = replies.into_iter();
     let outcomes: Vec<_> = scripts.iter().zip(&mut replies).map(|(jobs, value)| outcome(link, jobs, value)).collect();
-    if let Some(waited) = replies.next_back().filter(|_| outcomes.iter().any(Result::is_ok)) {
-        require_durable(link, waited).map_err(|error| SendError { kind: ErrorKind::Unreachable, ..error })?;
+    if outcomes.iter().any(Result::is_ok) {
+        let unreachable = |error| SendError { kind: ErrorKind::Unreachable, ..error };
+        if let Some(waited) = replies.next_back() {
+            require_durable(link, waited).map_err(unreachable)?;
+        }
+        // The connection is blocked meanwhile, and the other open batch must get its answer in time.
+        online_replicas::wait(link, online, options.timeout / 2).await.map_err(unreachable)?;
     }
     Ok(outcomes)
 }
@@ -274,12 +292,12 @@ struct Copies {
 }
 
 fn wait_command(options: &Options, timeout_ms: u128) -> Option<Cmd> {
-    let mut wait = match options.replicas {
+    let mut wait = match options.fixed_replicas() {
         _ if options.needs_fsync => redis::cmd("WAITAOF").arg(1).clone(),
         0 => return None,
         _ => redis::cmd("WAIT"),
     };
-    wait.arg(options.replicas).arg(timeout_ms.to_string());
+    wait.arg(options.fixed_replicas()).arg(timeout_ms.to_string());
     Some(wait)
 }
 
@@ -316,7 +334,7 @@ fn require_durable(link: &Link, waited: Value) -> Result<(), SendError> {
 }
 
 fn require_replicas(link: &Link, Copies { replicas, .. }: Copies) -> Result<(), SendError> {
-    let needed = link.options.replicas;
+    let needed = link.options.fixed_replicas();
     if replicas >= needed {
         return Ok(());
     }

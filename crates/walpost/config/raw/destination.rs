@@ -91,6 +91,10 @@ fn read_key(
             let field = Field::read(table, section, name, default, reader);
             (number(field.value), field.place)
         }
+        ValueType::OptionalNumber { .. } => {
+            let field = Field::read(table, section, name, None, reader);
+            (field.value.and_then(number), field.place)
+        }
         ValueType::Millis { default, .. } => {
             let field = Field::read(table, section, name, Millis(default), reader);
             (number(field.value.0), field.place)
@@ -111,6 +115,7 @@ pub(super) fn describe(kind: &'static Kind) -> Section {
             ValueType::Urls | ValueType::Secrets | ValueType::List => (List::KIND, unset),
             ValueType::Flag { default } => (bool::KIND, default.show()),
             ValueType::Number { default, .. } => (u64::KIND, default.show()),
+            ValueType::OptionalNumber { .. } => (u64::KIND, unset),
             ValueType::Millis { default, .. } => (Millis::KIND, default.show()),
             ValueType::Section => (Properties::<true>::KIND, unset),
         };

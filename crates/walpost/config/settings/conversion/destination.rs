@@ -75,10 +75,9 @@ impl Conversion<'_> {
     fn value_error(&self, value_type: ValueType, value: &str) -> Option<String> {
         match value_type {
             ValueType::Number { default, max } | ValueType::Millis { default, max } => {
-                let min = default.min(1);
-                let is_valid = value.parse().is_ok_and(|number: u64| (min..=max).contains(&number));
-                (!is_valid).then(|| format!("[config_out_of_range] {value} is out of range; use {min} to {max}"))
+                range_error(value, default.min(1), max)
             }
+            ValueType::OptionalNumber { max } => range_error(value, 0, max),
             ValueType::File => {
                 let path = Path::new(value);
                 self.env.can_read(path).err().map(|cause| files::unreadable(path, &cause))
@@ -90,4 +89,9 @@ impl Conversion<'_> {
             ValueType::Text | ValueType::List | ValueType::Flag { .. } => None,
         }
     }
+}
+
+fn range_error(value: &str, min: u64, max: u64) -> Option<String> {
+    let is_valid = value.parse().is_ok_and(|number: u64| (min..=max).contains(&number));
+    (!is_valid).then(|| format!("[config_out_of_range] {value} is out of range; use {min} to {max}"))
 }
