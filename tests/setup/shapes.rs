@@ -3,10 +3,10 @@
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::toml_string;
-use walpost_testkit::servers::shared_kafka;
+use walpost_testkit::servers::{Kafka, shared_kafka, shared_postgres};
 
 use crate::support::events::{events_rig, ids, insert, records, stop};
-use crate::support::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 #[test]
 fn headers_column_becomes_headers_and_other_values_become_dead_letters() {
@@ -159,4 +159,35 @@ fn renamed_topic_is_created_with_the_settings_of_its_group() {
     rig.catch_up().assert_said(0, &["[topic_created]"]);
     let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&renamed]).unwrap();
     assert_eq!(consumer.read_count(30, LIMIT).unwrap().iter().map(|record| record.partition).max(), Some(6));
+}
+
+#[test]
+#[ignore = "slow: starts three brokers"]
+fn created_topic_with_three_replicas_needs_two_in_sync() {
+    let broker = || Kafka::builder().property("default.replication.factor", "3");
+    let first = broker().start().unwrap();
+    let _others = ["2", "3"].map(|id| broker().property("node.id", id).beside(&first).start().unwrap());
+    let mut rig = Rig::empty_on(shared_postgres(), first.endpoint(), "min_in_sync");
+    let route = rig.topic("${routedByValue}");
+    rig.configure(|config| {
+        let mut config = config.outbox("public.outbox", &[("route.topic.replacement", route.as_str())]);
+        for (name, value) in [("groups", "'named'"), ("named.include", "'.*named'"), ("named.replication.factor", "3")]
+        {
+            config = config.set("sink.topic_creation", name, value);
+        }
+        config.outbox_key("layout", "'walpost'")
+    });
+    rig.keep_all_in_kafka();
+    rig.call(&["init", "--with-outbox"]).assert_success();
+    rig.sql(
+        "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) \
+             VALUES ('named', 'k', 'E', '1'), ('by_default', 'k', 'E', '1')",
+    );
+    rig.catch_up().assert_said(0, &["[topic_created]"]);
+    let checked = rig.call(&["check"]);
+    checked.assert_success();
+    assert!(!checked.output.contains("[topic_"), "{}", checked.output);
+
+    first.endpoint().configure_topic(&rig.topic("named"), &[("min.insync.replicas", "1")]).unwrap();
+    eventually("the warning", || rig.call(&["check"]).output.contains("[topic_min_insync_one]"));
 }

@@ -141,7 +141,7 @@ impl CheckpointTopic {
     }
 
     /// Creates the topic if it does not exist, and returns whether it did so. The brokers' defaults determine the
-    /// replication factor and `min.insync.replicas`.
+    /// replication factor.
     ///
     /// # Errors
     /// Fails if the brokers are unreachable or reject the request.

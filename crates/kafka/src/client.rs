@@ -10,6 +10,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod classify;
 pub(crate) mod context;
 pub(crate) mod create_topic;
+pub(crate) mod describe_topics;
 pub(crate) mod inbox;
 pub(crate) mod message;
 pub(crate) mod raw;

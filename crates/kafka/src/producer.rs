@@ -15,6 +15,7 @@ pub(crate) mod batching;
 pub(crate) mod by_topic;
 mod cause;
 mod closed_topics;
+mod expiries;
 pub(crate) mod partition_counts;
 pub mod partitioner;
 pub mod pool;
@@ -202,6 +203,8 @@ impl Producer {
         self.collect_until(deadline + CLOSE_GRACE).await;
         let mut deliveries = Vec::new();
         self.drain_reports(&mut deliveries);
+        let checks = self.retention.finish(&self.settings, self.pool.first());
+        let _ = timeout_at(deadline + CLOSE_GRACE, checks).await;
         // Partition count lookups and the watchdog would keep the clients alive.
         drop((self.counts, self.watchdog));
         let senders = self.pool.into_senders().into_iter();
@@ -209,7 +212,6 @@ impl Producer {
         if !all_finish(closing, deadline + 2 * CLOSE_GRACE).await {
             warn!(code = "kafka_close_failed", "the Kafka client did not shut down in time; abandoning it");
         }
-        self.retention.finish().await;
         deliveries
     }
 
@@ -416,6 +418,7 @@ impl Sink for Producer {
                     self.on_lookup(topic, partitions);
                     self.forget_deleted_topics();
                 }
+                () = self.retention.next_lookup(&self.settings) => self.awaits_lookup = false,
                 () = self.reload.tick() => self.reload_files(),
                 never = self.probe.run(self.pool.first(), outstanding > 0) => match never {},
             }

@@ -35,6 +35,17 @@ pub struct Limits {
     pub bytes: usize,
 }
 
+/// Which records get the time of sending if their topic's retention would delete them early.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Redating {
+    /// None.
+    Never,
+    /// Those that have the commit time. The user has chosen the column that dates the others.
+    UnlessDatedByRow,
+    /// All.
+    Always,
+}
+
 /// The validated producer settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Settings {
@@ -46,6 +57,7 @@ pub struct Settings {
     linger: Option<Duration>,
     tokens: Tokens,
     topic_creation: Option<Arc<TopicCreation>>,
+    redating: Redating,
     seen_partitions: SeenPartitions,
 }
 
@@ -139,10 +151,29 @@ impl Settings {
             let secret_files = BTreeMap::new();
             let tokens = Tokens::default();
             let seen_partitions = SeenPartitions::default();
-            Ok(Self { properties, secret_files, warnings, linger, tokens, topic_creation: None, seen_partitions })
+            Ok(Self {
+                properties,
+                secret_files,
+                warnings,
+                linger,
+                tokens,
+                topic_creation: None,
+                redating: Redating::Never,
+                seen_partitions,
+            })
         } else {
             Err(errors)
         }
+    }
+
+    /// Sets which old records get a new timestamp. At first, none does.
+    #[must_use]
+    pub fn with_redating(self, redating: Redating) -> Self {
+        Self { redating, ..self }
+    }
+
+    pub(crate) fn redating(&self) -> Redating {
+        self.redating
     }
 
     /// Makes the producer create missing topics by these rules.

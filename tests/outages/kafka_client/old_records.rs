@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Kafka, KafkaEndpoint, Operation, Resource, shared_kafka, shared_postgres};
 
@@ -30,6 +31,106 @@ fn insert(rig: &Rig, topic: &str, age: &str, sizes: &[u32]) {
          SELECT '{topic}', 'key', (SELECT string_agg(md5(random()::text), '') FROM generate_series(1, size / 32)), \
          now() - interval '{age}' FROM unnest(ARRAY{sizes:?}) AS size"
     ));
+}
+
+/// Returns a relay for walpost's own table, whose layout dates each record by `occurred_at`.
+fn own_layout(label: &str, mode: &str) -> Rig {
+    let mut rig = Rig::empty(label);
+    let route = rig.topic("${routedByValue}");
+    rig.configure(|config| {
+        let config = config.outbox("public.outbox", &[("route.topic.replacement", route.as_str())]);
+        config.outbox_key("layout", "'walpost'").set("source", "mode", &format!("'{mode}'"))
+    });
+    rig
+}
+
+fn write_aged(rig: &Rig, topic: &str, age: &str) {
+    rig.sql(&format!(
+        "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, occurred_at) \
+         SELECT '{topic}', 'key', 'E', to_jsonb(n), now() - interval '{age}' FROM generate_series(1, 3) AS n"
+    ));
+}
+
+/// Asserts that the topic has the three events in order, and whether they have got the time of sending.
+#[track_caller]
+fn assert_dated(rig: &Rig, topic: &str, is_redated: bool) {
+    let millis = |time: &str| -> i64 {
+        let query = format!("SELECT floor(extract(epoch FROM {time}) * 1000)::int8 FROM outbox");
+        rig.value(&format!("{query} WHERE aggregate_type = '{topic}' LIMIT 1")).parse().unwrap()
+    };
+    let own_ms = millis("occurred_at");
+    let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&rig.topic(topic)]).unwrap();
+    let records = consumer.read_count(3, LIMIT).unwrap();
+    assert_eq!(Vec::from_iter(records.iter().map(Received::value_text)), ["1", "2", "3"], "{topic}");
+    for record in records {
+        if is_redated {
+            assert_eq!(record.header("walpost-timestamp"), Some(own_ms.to_string().as_str()), "{topic}");
+            assert!(record.timestamp_ms > Some(millis("now() - interval '20 minutes'")), "{record:?}");
+        } else {
+            assert_eq!((record.header("walpost-timestamp"), record.timestamp_ms), (None, Some(own_ms)), "{topic}");
+        }
+    }
+}
+
+#[test]
+fn record_past_half_of_the_retention_gets_the_time_of_sending_and_reconcile_finds_it() {
+    for (mode, is_exactly_once) in [("wal", false), ("wal", true), ("poll", false)] {
+        let mut rig = own_layout("redated", mode);
+        if is_exactly_once {
+            rig.keep_all_in_kafka();
+        }
+        rig.call(&["init", "--with-outbox"]).assert_success();
+        let topics = [
+            ("expired", "30 days", WEEK, true),
+            ("half", "4 days", WEEK, true),
+            ("brief", "2 hours", ("retention.ms", "3600000"), true),
+            ("recent", "3 days", WEEK, false),
+            ("unlimited", "30 days", ("retention.ms", "-1"), false),
+            ("compacted", "30 days", ("cleanup.policy", "compact"), false),
+        ];
+        for (topic, age, setting, _) in topics {
+            shared_kafka().create_topic_with(&rig.topic(topic), 1, &[setting]).unwrap();
+            write_aged(&rig, topic, age);
+        }
+        let drained = rig.call(&["run", "--drain"]);
+        drained.assert_success();
+        assert!(!drained.log.contains("records_expiring"), "{}", drained.log);
+        for (topic, _, _, is_redated) in topics {
+            assert_dated(&rig, topic, is_redated);
+        }
+        rig.call(&["reconcile", "--since", "40d"]).assert_said(0, &["matching … 18"]);
+    }
+}
+
+#[test]
+fn old_record_gets_the_time_of_sending_in_a_created_topic_and_in_a_replay() {
+    let mut rig = own_layout("redated_new", "wal");
+    rig.configure(|config| config.set("sink.topic_creation", "default.retention.ms", "86400000"));
+    rig.call(&["init", "--with-outbox"]).assert_success();
+    write_aged(&rig, "created", "2 days");
+    rig.call(&["run", "--drain"]).assert_success();
+    assert_dated(&rig, "created", true);
+
+    let copy = rig.topic("copy");
+    shared_kafka().create_topic_with(&copy, 1, &[("retention.ms", "86400000")]).unwrap();
+    rig.call(&["replay", "--since", "3d", "--to", &copy, "--include-unproven", "--yes"]).assert_success();
+    let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&copy]).unwrap();
+    let records = consumer.read_count(3, LIMIT).unwrap();
+    assert!(records.iter().all(|record| record.header("walpost-timestamp").is_some()), "{records:?}");
+}
+
+#[test]
+fn old_record_gets_the_time_of_sending_once_its_missing_topic_exists() {
+    for policy in ["defer", "hold"] {
+        let mut rig = own_layout("redated_late", "wal");
+        rig.configure(|config| config.set("dead_letter", "on_closed_route", &format!("'{policy}'")));
+        rig.call(&["init", "--with-outbox"]).assert_success();
+        write_aged(&rig, "late", "8 days");
+        let relay = rig.start();
+        relay.wait_for_log("topic_missing", LIMIT).unwrap();
+        shared_kafka().create_topic_with(&rig.topic("late"), 1, &[WEEK]).unwrap();
+        assert_dated(&rig, "late", true);
+    }
 }
 
 #[test]

@@ -7,6 +7,9 @@ use walpost_core::record::Header;
 
 use crate::client::inbox::DeliveryError;
 
+/// The last header of a record that was sent with a new timestamp. It has the record's own, in Unix milliseconds.
+pub(crate) const TIMESTAMP_HEADER: &str = "walpost-timestamp";
+
 /// The most bytes that a record's framing takes in a request (`RD_KAFKAP_MESSAGE_V2_MAX_OVERHEAD`).
 const RECORD_OVERHEAD: usize = 36;
 

@@ -1,65 +1,120 @@
-//! Warns when a topic acknowledges records that its retention is about to delete.
+//! Keeps a topic's retention from deleting an old record on arrival.
 //!
-//! Kafka deletes a log segment once its newest timestamp is older than `retention.ms`. A record from a backlog or a
-//! backfill can therefore be deleted minutes after it was written.
+//! Kafka deletes a log segment once its newest timestamp is older than `retention.ms`. A record from a backlog, a
+//! backfill or the DLQ could therefore be deleted minutes after it was written. So a record that has used up half of the
+//! retention gets the time of sending, and its own time in a header. One that must keep its time causes a warning.
 //!
-//! A fresh record costs one comparison. Only an old one starts the task that reads the topic's settings.
+//! A fresh record costs one comparison. Only an old one makes the producer read the topic's settings.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::Instant;
 
 use walpost_core::codes;
+use walpost_core::port::Refusal;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{Lifetime, raise};
+use walpost_core::record::Header;
 
+use super::Producer;
+use super::expiries::{Expiries, Expiry};
+use crate::client::Client;
+use crate::client::classify::now_ms;
 use crate::client::inbox::Slot;
-use crate::client::topic_configs::{self, alter_command, subject_of, value_of};
-use crate::settings::Settings;
+use crate::client::message::{Message, TIMESTAMP_HEADER};
+use crate::client::topic_configs::{alter_command, subject_of};
+use crate::settings::{Redating, Settings};
 
 /// A record is fresh up to this age.
 const FRESH: Duration = Duration::from_secs(5);
 
+/// From this age on, a record waits until its topic's retention is read. Brokers apply it only every five minutes.
+const WAIT_FROM: Duration = Duration::from_mins(1);
+
+/// Kafka's default, which is assumed for a topic that no broker has described yet. The record may still reach it.
+const USUAL_RETENTION: Duration = Duration::from_hours(7 * 24);
+
 /// If the retention is unknown, records from this age on cause a warning. Few topics keep records for less.
 const OLD_IF_UNKNOWN: Duration = Duration::from_hours(1);
-
-/// The time limit for one lookup.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The shortest time between two rounds of checks. It lets the topics of a backlog share a lookup.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long the result of a lookup is reused.
-const REUSE_FOR: Duration = Duration::from_mins(1);
 
 /// The shortest time between two warnings about one topic.
 const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 
+impl Producer {
+    /// Gives a message the current time if its topic would delete it early.
+    ///
+    /// # Errors
+    /// [`Refusal::Full`] until a lookup has ended.
+    pub(super) fn redate(&mut self, topic: usize, message: &mut Message) -> Result<(), Refusal> {
+        match self.settings.redating() {
+            Redating::Never => return Ok(()),
+            Redating::UnlessDatedByRow if message.is_dated_by_row => return Ok(()),
+            Redating::UnlessDatedByRow | Redating::Always => {}
+        }
+        let now_ms = now_ms();
+        let Some(age) = age_unless_fresh(message.timestamp_ms, now_ms) else { return Ok(()) };
+        let name = self.counts.shared_name(topic);
+        let Some(expiry) = self.retention.expiries.get(&name) else {
+            // The lookup of the partitions comes first, because it may create the topic.
+            if self.batcher.partition_count(topic).is_some() || (age >= WAIT_FROM && self.counts.confirm(topic)) {
+                self.retention.expiries.request(&name);
+            }
+            if age < WAIT_FROM {
+                return Ok(());
+            }
+            self.awaits_lookup = true;
+            return Err(Refusal::Full);
+        };
+        if needs_new_time(expiry, age) {
+            let own_time = message.timestamp_ms.to_string();
+            message.headers.push(Header { name: TIMESTAMP_HEADER.into(), value: Some(own_time.into()) });
+            message.timestamp_ms = now_ms;
+            message.is_dated_by_row = false;
+        }
+        Ok(())
+    }
+}
+
+fn age_unless_fresh(timestamp_ms: i64, now_ms: i64) -> Option<Duration> {
+    let age = Duration::from_millis(now_ms.saturating_sub(timestamp_ms).try_into().ok()?);
+    (age > FRESH).then_some(age)
+}
+
+fn needs_new_time(expiry: Expiry, age: Duration) -> bool {
+    match expiry {
+        Expiry::After(retention) => age > retention / 2,
+        Expiry::Unseen => age > USUAL_RETENTION / 2,
+        Expiry::Never | Expiry::Unknown => false,
+    }
+}
+
+/// Returns whether a record of this age has at most a tenth of the retention left, or may have.
+fn needs_warning(expiry: Expiry, age: Duration) -> bool {
+    match expiry {
+        Expiry::After(retention) => age >= retention - retention / 10,
+        Expiry::Never => false,
+        Expiry::Unknown | Expiry::Unseen => age >= OLD_IF_UNKNOWN,
+    }
+}
+
 /// Compares the age of acknowledged batches with the retention of their topics.
 #[derive(Debug, Default)]
 pub(super) struct RetentionWatch {
+    pub(super) expiries: Expiries,
     /// The batch in flight of each queue.
     batches: Vec<SentBatch>,
-    task: Option<(UnboundedSender<OldBatch>, JoinHandle<()>)>,
+    /// The greatest age of an acknowledged record, for each topic that is being looked up.
+    unchecked: HashMap<Arc<str>, Duration>,
+    warned_at: HashMap<Arc<str>, Instant>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct SentBatch {
     topic: usize,
     oldest_timestamp_ms: i64,
-}
-
-#[derive(Debug)]
-struct OldBatch {
-    topic: Arc<str>,
-    /// The age of its oldest record when the broker acknowledged it.
-    age: Duration,
 }
 
 impl RetentionWatch {
@@ -77,144 +132,73 @@ impl RetentionWatch {
     /// Returns the topic and the age of a queue's batch, unless all its records are fresh.
     pub(super) fn old_batch(&self, queue: usize, now_ms: i64) -> Option<(usize, Duration)> {
         let batch = self.batches.get(queue)?;
-        let age = Duration::from_millis(now_ms.saturating_sub(batch.oldest_timestamp_ms).try_into().ok()?);
-        (age > FRESH).then_some((batch.topic, age))
+        Some((batch.topic, age_unless_fresh(batch.oldest_timestamp_ms, now_ms)?))
     }
 
-    /// Checks in the background whether the topic keeps records of this age.
+    /// Warns, now or after a lookup, if the topic will soon delete an acknowledged record of this age.
     pub(super) fn check(&mut self, settings: &Settings, topic: Arc<str>, age: Duration) {
-        let (sender, _) = self.task.get_or_insert_with(|| {
-            let (sender, batches) = unbounded_channel();
-            (sender, tokio::spawn(watch(settings.clone(), batches)))
-        });
-        // The task runs until the sender is dropped.
-        let _ = sender.send(OldBatch { topic, age });
+        match self.expiries.get(&topic) {
+            Some(expiry) if expiry != Expiry::Unseen => self.warn_if_needed(settings, topic, age, expiry),
+            _ => {
+                self.expiries.request(&topic);
+                let greatest = self.unchecked.entry(topic).or_default();
+                *greatest = age.max(*greatest);
+            }
+        }
+    }
+
+    /// Waits for the end of a lookup, and makes the checks that have waited for it. Cancel-safe.
+    pub(super) async fn next_lookup(&mut self, settings: &Settings) {
+        self.expiries.next().await;
+        for (topic, age) in std::mem::take(&mut self.unchecked) {
+            match self.expiries.get(&topic) {
+                Some(expiry) => self.warn_if_needed(settings, topic, age, expiry),
+                None => self.check(settings, topic, age),
+            }
+        }
     }
 
     /// Waits for the outstanding checks, so that a short command logs its warnings before it exits.
-    pub(super) async fn finish(self) {
-        let Some((sender, task)) = self.task else { return };
-        drop(sender);
-        // One lookup may be running, and one more may follow.
-        let _ = timeout(2 * LOOKUP_TIMEOUT + CHECK_INTERVAL, task).await;
-    }
-}
-
-/// When a topic deletes records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Expiry {
-    /// When their timestamps are this old.
-    After(Duration),
-    /// Never because of the timestamps that walpost sets.
-    Never,
-    /// The topic's settings cannot be read.
-    Unknown,
-}
-
-impl Expiry {
-    fn of(setting: impl Fn(&str) -> Option<String>) -> Self {
-        let is_compact_only = setting("cleanup.policy").is_some_and(|policy| !policy.contains("delete"));
-        let uses_broker_time = setting("message.timestamp.type").as_deref() == Some("LogAppendTime");
-        if is_compact_only || uses_broker_time {
-            return Self::Never;
-        }
-        match setting("retention.ms").and_then(|millis| millis.parse::<i64>().ok()).map(u64::try_from) {
-            Some(Ok(millis)) => Self::After(Duration::from_millis(millis)),
-            // -1 means no limit.
-            Some(Err(_)) => Self::Never,
-            None => Self::Unknown,
+    pub(super) async fn finish(&mut self, settings: &Settings, client: &Client) {
+        while !self.unchecked.is_empty() && self.expiries.is_pending() {
+            self.expiries.start(client);
+            self.next_lookup(settings).await;
         }
     }
 
-    /// Returns whether a record of this age has at most a tenth of the retention left, or may have.
-    fn threatens(self, age: Duration) -> bool {
-        match self {
-            Self::After(retention) => age >= retention - retention / 10,
-            Self::Never => false,
-            Self::Unknown => age >= OLD_IF_UNKNOWN,
+    fn warn_if_needed(&mut self, settings: &Settings, topic: Arc<str>, age: Duration, expiry: Expiry) {
+        if needs_warning(expiry, age) && self.warned_at.get(&topic).is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            warn(settings, &topic, age, expiry);
+            self.warned_at.insert(topic, Instant::now());
         }
     }
 }
 
-/// The state of the background task.
-struct Checker {
-    settings: Settings,
-    /// The result of each topic's last lookup, and its time.
-    expiries: HashMap<Arc<str>, (Expiry, Instant)>,
-    warned_at: HashMap<Arc<str>, Instant>,
-}
-
-async fn watch(settings: Settings, mut batches: UnboundedReceiver<OldBatch>) {
-    let mut checker = Checker { settings, expiries: HashMap::new(), warned_at: HashMap::new() };
-    let mut next_check_at = Instant::now();
-    while let Some(first) = batches.recv().await {
-        let mut ages = BTreeMap::from([(first.topic, first.age)]);
-        while let Ok(Some(batch)) = timeout_at(next_check_at, batches.recv()).await {
-            let age = ages.entry(batch.topic).or_default();
-            *age = batch.age.max(*age);
-        }
-        checker.check(ages).await;
-        next_check_at = Instant::now() + CHECK_INTERVAL;
-    }
-}
-
-impl Checker {
-    /// Warns about each topic that will soon delete a record of the given age.
-    async fn check(&mut self, mut ages: BTreeMap<Arc<str>, Duration>) {
-        self.warned_at.retain(|_, warned_at| warned_at.elapsed() < WARNING_INTERVAL);
-        self.expiries.retain(|_, (_, read_at)| read_at.elapsed() < REUSE_FOR);
-        ages.retain(|topic, _| !self.warned_at.contains_key(topic));
-        let unread = ages.keys().filter(|topic| !self.expiries.contains_key(*topic));
-        self.look_up(unread.map(ToString::to_string).collect()).await;
-        for (topic, age) in ages {
-            let expiry = self.expiries.get(&topic).map_or(Expiry::Unknown, |(expiry, _)| *expiry);
-            if expiry.threatens(age) {
-                self.warn(&topic, age, expiry);
-                self.warned_at.insert(topic, Instant::now());
-            }
-        }
-    }
-
-    async fn look_up(&mut self, topics: Vec<String>) {
-        if topics.is_empty() {
-            return;
-        }
-        let configs = topic_configs::describe(&self.settings, &topics, LOOKUP_TIMEOUT).await.unwrap_or_default();
-        let now = Instant::now();
-        self.expiries.extend(topics.into_iter().map(|topic| (topic.into(), (Expiry::Unknown, now))));
-        for config @ ConfigResource { specifier, .. } in &configs {
-            if let OwnedResourceSpecifier::Topic(topic) = specifier {
-                self.expiries.insert(topic.as_str().into(), (Expiry::of(|name| value_of(config, name)), now));
-            }
-        }
-    }
-
-    fn warn(&self, topic: &str, age: Duration, expiry: Expiry) {
-        let age_ms = age.as_millis();
-        let subject = subject_of(topic);
-        let remedy = Hint::new("raise retention.ms, or make the topic use the broker's clock: ")
-            .shell(alter_command(&self.settings, topic, "message.timestamp.type=LogAppendTime"))
-            .text(". Records that Kafka has already deleted must be published again");
-        let finding = if let Expiry::After(retention) = expiry {
-            let message = format!(
-                "the topic has retention.ms = {}, and received records whose timestamps are {age_ms} ms old, so Kafka \
+fn warn(settings: &Settings, topic: &str, age: Duration, expiry: Expiry) {
+    let age_ms = age.as_millis();
+    let subject = subject_of(topic);
+    let remedy = Hint::new("raise retention.ms, or make the topic use the broker's clock: ")
+        .shell(alter_command(settings, topic, "message.timestamp.type=LogAppendTime"))
+        .text(". Records that Kafka has already deleted must be published again");
+    let finding = if let Expiry::After(retention) = expiry {
+        let message = format!(
+            "the topic has retention.ms = {}, and received records whose timestamps are {age_ms} ms old, so Kafka \
                  may delete them before consumers read them",
-                retention.as_millis()
-            );
-            Finding::warning(codes::RECORDS_EXPIRING, subject, message, remedy)
-        } else {
-            let message = format!(
-                "the topic received records whose timestamps are {age_ms} ms old, and walpost cannot read its \
+            retention.as_millis()
+        );
+        Finding::warning(codes::RECORDS_EXPIRING, subject, message, remedy)
+    } else {
+        let message = format!(
+            "the topic received records whose timestamps are {age_ms} ms old, and walpost cannot read its \
                  retention.ms"
-            );
-            let hint = Hint::new(
-                "grant DescribeConfigs on the topic. If retention.ms is shorter, Kafka may delete the records before \
+        );
+        let hint = Hint::new(
+            "grant DescribeConfigs on the topic. If retention.ms is shorter, Kafka may delete the records before \
                  consumers read them, so ",
-            );
-            Finding::warning(codes::TOPIC_RETENTION_UNKNOWN, subject, message, hint.append(remedy))
-        };
-        raise!(finding, Lifetime::HOUR, topic, age_ms);
-    }
+        );
+        Finding::warning(codes::TOPIC_RETENTION_UNKNOWN, subject, message, hint.append(remedy))
+    };
+    raise!(finding, Lifetime::HOUR, topic, age_ms);
 }
 
 #[cfg(test)]
@@ -222,20 +206,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_deletion_by_record_time_threatens_old_records() {
-        let hour = ("retention.ms", "3600000");
-        for (settings, minutes, expected) in [
-            (&[hour][..], 53, false),
-            (&[hour], 54, true),
-            (&[hour, ("cleanup.policy", "compact,delete")], 61, true),
-            (&[hour, ("cleanup.policy", "compact")], 61, false),
-            (&[hour, ("message.timestamp.type", "LogAppendTime")], 61, false),
-            (&[("retention.ms", "-1")], 61, false),
-            (&[], 59, false),
-            (&[], 61, true),
+    fn new_time_comes_at_half_of_the_retention_and_the_warning_near_its_end() {
+        let hour = Expiry::After(Duration::from_hours(1));
+        for (expiry, minutes, expected) in [
+            (hour, 30, (false, false)),
+            (hour, 31, (true, false)),
+            (hour, 54, (true, true)),
+            (Expiry::Never, 100_000, (false, false)),
+            (Expiry::Unknown, 59, (false, false)),
+            (Expiry::Unknown, 100_000, (false, true)),
+            (Expiry::Unseen, 59, (false, false)),
+            (Expiry::Unseen, 100_000, (true, true)),
         ] {
-            let value = |name: &str| settings.iter().find(|(key, _)| *key == name).map(|(_, text)| text.to_string());
-            assert_eq!(Expiry::of(value).threatens(Duration::from_mins(minutes)), expected, "{settings:?} {minutes}");
+            let age = Duration::from_mins(minutes);
+            assert_eq!((needs_new_time(expiry, age), needs_warning(expiry, age)), expected, "{expiry:?} {minutes}");
         }
     }
 

@@ -35,8 +35,10 @@ impl Producer {
         if self.client().context().is_shut() {
             return Err(self.shut_reason(&undelivered(record)).into());
         }
-        let message = message_of(record)?;
+        let mut message = message_of(record)?;
         let topic = self.topic_of(record)?;
+        self.redate(topic, &mut message)?;
+        let timestamp_ms = message.timestamp_ms;
         let (data, bytes) = message.sizes();
         if data > self.max_record_bytes {
             return Err(self.refusal(Code::MessageSizeTooLarge, record));
@@ -85,7 +87,7 @@ impl Producer {
         if was_idle {
             self.probe.on_wait_start();
         }
-        self.last = Some((ticket, record.timestamp_ms));
+        self.last = Some((ticket, timestamp_ms));
         if is_idle {
             self.probe.set_topic(&record.topic);
         }
@@ -129,6 +131,7 @@ impl Producer {
             self.withdraw_waiting();
         }
         self.counts.start_lookups(self.pool.first(), now);
+        self.retention.expiries.start(self.pool.first());
         self.pool.flush();
     }
 

@@ -8,6 +8,7 @@ use rdkafka::message::{BorrowedMessage, Headers as _, Timestamp};
 use rdkafka::topic_partition_list::Offset;
 
 use super::{Client, RESPONSE_TIMEOUT, ReadError, connect, connect_uncommitted, end_offset, offsets, partition_ids};
+use crate::client::message::TIMESTAMP_HEADER;
 use crate::client::topic_configs;
 use crate::settings::Settings;
 
@@ -15,7 +16,7 @@ use crate::settings::Settings;
 const OPEN_TRANSACTION_LIMIT: Duration = Duration::from_secs(75);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A record in a topic.
+/// A record in a topic. If the producer has given it a new timestamp, this has the original one, and lacks that header.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Consumed<'a> {
@@ -184,13 +185,16 @@ impl std::fmt::Debug for TopicReader {
 
 fn consumed<'a>(message: &'a BorrowedMessage<'_>) -> Consumed<'a> {
     let headers = message.headers().into_iter().flat_map(|headers| headers.iter());
+    let mut headers: Vec<_> = headers.map(|header| (header.key, header.value)).collect();
+    let own_time = headers.pop_if(|(name, _)| *name == TIMESTAMP_HEADER).and_then(|(_, value)| value);
+    let own_time_ms = own_time.and_then(|value| str::from_utf8(value).ok()?.parse().ok());
     Consumed {
         partition: message.partition(),
         offset: message.offset(),
         key: message.key(),
         value: message.payload(),
-        headers: headers.map(|header| (header.key, header.value)).collect(),
-        timestamp_ms: message.timestamp().to_millis().unwrap_or(-1),
+        headers,
+        timestamp_ms: own_time_ms.or(message.timestamp().to_millis()).unwrap_or(-1),
         is_create_time: matches!(message.timestamp(), Timestamp::CreateTime(_)),
     }
 }

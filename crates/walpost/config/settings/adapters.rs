@@ -170,6 +170,19 @@ pub(super) fn kafka<'a>(
     Ok((settings, warnings))
 }
 
+/// Lets the producer give old records a new timestamp, except those from a timestamp column that the user has named.
+#[cfg(feature = "kafka")]
+pub(super) fn with_redating(kafka: KafkaSettings, names_timestamp_column: bool) -> KafkaSettings {
+    use walpost_kafka::Redating;
+    kafka.with_redating(if names_timestamp_column { Redating::UnlessDatedByRow } else { Redating::Always })
+}
+
+/// Cannot be called in a build without Kafka.
+#[cfg(not(feature = "kafka"))]
+pub(super) fn with_redating(kafka: KafkaSettings, _: bool) -> KafkaSettings {
+    kafka
+}
+
 /// Validates the rules for creating topics, and adds them to the settings. The `reserved` topics are never created.
 #[cfg(feature = "kafka")]
 pub(super) fn topic_creation<'a>(

@@ -146,7 +146,8 @@ impl Conversion<'_> {
                 None
             }
             Some(SinkType::Kafka) => {
-                self.kafka(sink, &file.limits).and_then(|kafka| self.topic_creation(kafka, file)).map(Sink::Kafka)
+                let kafka = self.kafka(sink, &file.limits).and_then(|kafka| self.topic_creation(kafka, file))?;
+                Some(Sink::Kafka(adapters::with_redating(kafka, router_options::names_timestamp_column(file))))
             }
             Some(kind) if sink.kafka.is_set() || sink.topic_creation.is_set() => {
                 let reason = format!(
