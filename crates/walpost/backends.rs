@@ -2,6 +2,7 @@
 
 pub mod checkpoint;
 pub(crate) mod database;
+pub(crate) mod discards;
 pub mod dlq;
 pub(crate) mod dlq_admin;
 pub mod factory;

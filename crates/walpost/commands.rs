@@ -61,7 +61,7 @@ pub(crate) use import::import_for;
 pub use import::{Import, Offsets, Position, Version, import};
 pub(crate) use init::init_with;
 pub(crate) use init::publication::alter_publication;
-pub(crate) use init::records::{accept_gap, retire};
+pub(crate) use init::records::{accept_discarded, accept_gap, retire};
 pub use init::{Init, init};
 pub(crate) use man_pages::read_manual;
 pub use man_pages::{completions, man};

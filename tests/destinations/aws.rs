@@ -9,7 +9,7 @@ use walpost_testkit::destinations::{Aws, HttpServer, Server as _, Webhook};
 use walpost_testkit::relay::Says as _;
 
 use crate::support::rig::{LIMIT, eventually};
-use crate::support::shop::{Shop, TOPIC};
+use crate::support::shop::{MODES, Shop, TOPIC};
 
 #[test]
 #[ignore = "slow: starts a JVM"]
@@ -75,8 +75,9 @@ fn check_and_run_report_targets_that_lose_or_reorder_events() {
     shop.call("check").assert_said(0, &["standard does not keep the order"]);
     shop.set("sink.sns", "topic_arn", "'arn:aws:sns:us-east-1:123456789012:plain'");
     server.call_sns("Action=CreateTopic&Name=plain").unwrap();
-    shop.call("check").assert_said(0, &["not FIFO", "no confirmed subscription"]);
-    shop.rig.start().wait_for_log("no confirmed subscription", LIMIT).unwrap();
+    shop.call("check").assert_said(5, &["not FIFO", "no confirmed subscription"]);
+    shop.set("sink.sns", "topics_without_subscribers", "'*'");
+    shop.call("check").assert_said(0, &["not FIFO"]);
 
     shop.rig.configure(|config| config.sink("sqs"));
     let queue = format!("'{}/123456789012/brief'", server.url());
@@ -89,6 +90,23 @@ fn check_and_run_report_targets_that_lose_or_reorder_events() {
     let brief = json!({"QueueName": "brief", "Attributes": {"MessageRetentionPeriod": "60"}});
     server.call_sqs("CreateQueue", &brief).unwrap();
     shop.call("check").assert_said(0, &["within 60 seconds"]);
+}
+
+#[test]
+#[ignore = "slow: starts moto"]
+fn sns_topic_without_a_subscription_is_closed_until_it_has_one() {
+    let server = Aws::sns().unwrap();
+    for mode in MODES {
+        let shop = Shop::open(mode, &server, server.port());
+        let fifo = "Attributes.entry.1.key=FifoTopic&Attributes.entry.1.value=true";
+        server.call_sns(&format!("Action=CreateTopic&Name=outbox-event-{mode}.fifo&{fifo}")).unwrap();
+        shop.rig.sql(&format!("SELECT walpost.enqueue('{mode}', 'k', 'E', '1')"));
+        let relay = shop.rig.start();
+        relay.wait_for_log("[destination_route_closed] … no confirmed subscription", LIMIT).unwrap();
+        let topic = format!("outbox.event.{mode}");
+        server.create_topic(&topic).unwrap();
+        eventually("the event", || !server.take(&topic).unwrap().is_empty());
+    }
 }
 
 #[test]

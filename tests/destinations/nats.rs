@@ -79,9 +79,30 @@ fn check_and_run_report_streams_that_lose_events_and_a_full_one_only_delays() {
     lossy["max_age"] = json!(3_600_000_000_000_u64);
     server.create_stream("outbox.event.lossy", lossy).unwrap();
     shop.call("check")
-        .assert_said(0, &["in memory", "one replica", "no consumer", "drops its oldest", "the newest", "a day"]);
-    relay.wait_for_log("no consumer matches", LIMIT).unwrap();
+        .assert_said(5, &["in memory", "one replica", "no consumer", "drops its oldest", "the newest", "a day"]);
+    server.add_consumer("outbox.event.lossy", "reader", "").unwrap();
+    relay.wait_for_log("only in memory", LIMIT).unwrap();
     shop.call("reconcile --since 1h").assert_said(6, &["removes consumed messages"]);
+}
+
+#[test]
+fn interest_stream_is_closed_until_a_consumer_matches_the_subject() {
+    for mode in MODES {
+        let server = Nats::start(Nodes::One, "", "").unwrap();
+        let mut shop = Shop::open(mode, &server, server.port());
+        shop.set(SECTION, "subject", "'shop.{topic}'");
+        let stream = json!({"name": "shop", "subjects": ["shop.>"], "retention": "interest"});
+        server.manage("CREATE", "shop", &stream).unwrap();
+        shop.write(3, "1");
+        let error = "[destination_route_closed] … no consumer for shop.outbox.event.order";
+        shop.call("check").assert_said(5, &[error]);
+        server.add_consumer("shop", "refunds", "shop.outbox.event.refund").unwrap();
+        let relay = shop.rig.start();
+        relay.wait_for_log(error, LIMIT).unwrap();
+        server.add_consumer("shop", "orders", "shop.*.event.order").unwrap();
+        eventually("the events", || server.manage("INFO", "shop", &json!({})).unwrap()["state"]["messages"] == 3);
+        shop.call("check").assert_success();
+    }
 }
 
 #[test]

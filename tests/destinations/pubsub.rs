@@ -109,20 +109,97 @@ fn what_pubsub_cannot_carry_is_hashed_or_becomes_a_dead_letter() {
 }
 
 #[test]
-fn check_and_run_warn_about_a_topic_that_discards_events() {
+fn topic_without_a_subscription_is_closed_until_it_has_one() {
+    for (mode, policy) in [("wal", "'hold'"), ("wal", "'defer'"), ("poll", "")] {
+        let server = PubSub::start().unwrap();
+        let mut shop = Shop::open(mode, &server, server.port());
+        if mode == "wal" {
+            shop.set("dead_letter", "on_closed_route", policy);
+        }
+        shop.write(3, "1");
+        assert_is_safe(&shop);
+        server.state().subscriptions.clear();
+        let error = "[destination_route_closed] … no subscription";
+        shop.call("check").assert_said(5, &[error, "gcloud pubsub subscriptions create", "topics_without_subscribers"]);
+        let relay = shop.rig.start();
+        relay.wait_for_log(error, LIMIT).unwrap();
+        shop.write(3, "1");
+        assert!(server.state().request_sizes.is_empty());
+        server.create_topic(TOPIC).unwrap();
+        shop.expect(&server, 6);
+        assert_is_safe(&shop);
+    }
+}
+
+#[test]
+fn topic_needs_no_subscription_if_it_has_a_retention_or_is_listed() {
+    let server = PubSub::start().unwrap();
+    let mut shop = Shop::open("wal", &server, server.port());
+    server.state().subscriptions.clear();
+    server.state().topics.insert(TOPIC.to_owned(), json!({"messageRetentionDuration": "604800s"}));
+    shop.write(1, "n");
+    shop.call("check").assert_said(0, &["note: [destination_unsafe] … after 168 hours", "subscriptions seek"]);
+    shop.call("run --drain").assert_success();
+
+    server.state().topics.insert(TOPIC.to_owned(), json!({}));
+    shop.set("sink.pubsub", "topics_without_subscribers", &format!("['{TOPIC}']"));
+    shop.write(1, "n");
+    shop.call("run --drain").assert_success();
+    assert_eq!(server.state().request_sizes, [1, 1]);
+    shop.call("check").assert_success();
+    assert_is_safe(&shop);
+}
+
+const DISCARDED: &str = "[destination_discards] … outbox.event.order";
+
+/// Publishes an event while the subscription is being deleted, and then creates that again.
+fn discard_one_event(shop: &Shop, server: &PubSub) {
+    server.state().unsubscribes = true;
+    shop.write(1, "1");
+    assert!(shop.call("run --drain").log.says(DISCARDED));
+    server.create_topic(TOPIC).unwrap();
+}
+
+#[test]
+fn discarded_events_are_reported_until_they_are_replayed_or_given_up() {
+    for mode in MODES {
+        let server = PubSub::start().unwrap();
+        let mut shop = Shop::open(mode, &server, server.port());
+        discard_one_event(&shop, &server);
+        assert!(shop.call("status").output.says(DISCARDED));
+        shop.call("check").assert_said(0, &[DISCARDED, "walpost replay --topic", "--accept-discarded"]);
+        for partial in ["--since 1s", "--since 1h --key other", "--since 1h --topic other"] {
+            shop.call(&format!("replay {partial} --yes"));
+            shop.call("check").assert_said(0, &[DISCARDED]);
+        }
+        shop.call(&format!("replay --topic {TOPIC} --since 1h --yes")).assert_success();
+        shop.expect(&server, 1);
+        assert_is_safe(&shop);
+
+        discard_one_event(&shop, &server);
+        assert!(!shop.call("init --accept-discarded other").status.success());
+        shop.call("check").assert_said(0, &[DISCARDED]);
+        shop.call(&format!("init --accept-discarded {TOPIC}")).assert_success();
+        assert_is_safe(&shop);
+    }
+}
+
+#[test]
+#[ignore = "slow: waits for the next check of the subscriptions"]
+fn running_relay_notices_a_deleted_subscription_without_another_event() {
     for mode in MODES {
         let server = PubSub::start().unwrap();
         let shop = Shop::open(mode, &server, server.port());
-        shop.write(1, "n");
-        assert_is_safe(&shop);
-        server.state().subscriptions.clear();
-        let warning = "[destination_discards] … accepts its events and discards them";
-        shop.call("check").assert_said(0, &[warning, "gcloud pubsub subscriptions create", "walpost replay"]);
-        shop.call("run --drain").assert_said(0, &[warning]);
-        server.state().topics.insert(TOPIC.to_owned(), json!({"messageRetentionDuration": "604800s"}));
-        let checked = shop.call("check");
-        checked.assert_said(0, &["note: [destination_unsafe] … after 168 hours", "subscriptions seek"]);
-        assert!(!checked.output.contains("destination_discards"));
+        server.state().unsubscribes = true;
+        let relay = shop.rig.start();
+        shop.write(1, "1");
+        relay.wait_for_log(DISCARDED, LIMIT).unwrap();
+        eventually("the report", || shop.call("history").output.says("discarded events, 1 event"));
+        let status = shop.call("status");
+        assert!(!status.status.success() && status.output.says(DISCARDED), "{}", status.output);
+        shop.write(1, "1");
+        relay.wait_for_log("[destination_route_closed] … no subscription", LIMIT).unwrap();
+        assert_eq!(server.state().request_sizes, [1]);
     }
 }
 
@@ -134,7 +211,6 @@ fn check_names_each_subscription_that_loses_or_reorders_events() {
     for (setting, value, finding) in [
         ("enableMessageOrdering", json!(false), "warning: [destination_unsafe] … subscriptions/ … no message ordering"),
         ("messageRetentionDuration", json!("600s"), "warning: [destination_unsafe] … within 600 seconds"),
-        ("detached", json!(true), "warning: [destination_discards] … no subscription"),
         ("filter", json!("attributes:a"), "note: [destination_unsafe] … match none"),
         ("expirationPolicy", json!({"ttl": "2678400s"}), "note: [destination_unsafe] … expiration period"),
     ] {
@@ -142,6 +218,9 @@ fn check_names_each_subscription_that_loses_or_reorders_events() {
         server.state().subscriptions.get_mut(TOPIC).unwrap()[setting] = value;
         shop.call("check").assert_said(0, &[finding]);
     }
+    server.state().subscriptions.get_mut(TOPIC).unwrap()["detached"] = json!(true);
+    shop.call("check").assert_said(5, &["[destination_route_closed] … no subscription"]);
+    shop.rig.start().wait_for_log("[destination_route_closed] … no subscription", LIMIT).unwrap();
     server.create_topic(TOPIC).unwrap();
     let export = json!({"topic": TOPIC, "bigqueryConfig": {"table": "shop.archive.events"}});
     server.state().subscriptions.insert("archive".to_owned(), export);

@@ -7,7 +7,7 @@ pub mod rds;
 #[cfg(feature = "transport")]
 mod transport;
 
-use walpost_sink::{DebeziumSink, Key, Kind, PROXY_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
+use walpost_sink::{DebeziumSink, EXEMPT_KEY, Key, Kind, PROXY_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
 
 /// The destination `sqs`.
 pub const SQS: Kind = Kind {
@@ -40,7 +40,7 @@ pub const SNS: Kind = Kind {
     display_name: "SNS",
     header: "[sink.sns]",
     doc: &["The topic of the `sns` sink. See [Amazon SQS and SNS](aws.md)."],
-    key_groups: &[SNS_KEYS, SHARED_KEYS, TLS_KEYS],
+    key_groups: &[SNS_KEYS, &[EXEMPT_KEY], SHARED_KEYS, TLS_KEYS],
     messaging_system: "aws.sns",
     has_reader: false,
     has_deduplication_id: true,

@@ -17,12 +17,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use batches::Batches;
 use entry::Entry;
 use options::{Options, Service};
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::util::options::OptionError;
 use walpost_http::{Client, Uri};
 use walpost_sink::{
-    CONNECT_TIMEOUT, Connection, Destination, ErrorKind, Message, Pending, Requests, SendError, Values, closed_route,
-    is_loopback, unsafe_setting, untested,
+    CONNECT_TIMEOUT, Connection, Destination, ErrorKind, Message, Pending, Requests, SendError, Subscribers, Values,
+    closed_route, is_loopback, unsafe_setting, untested,
 };
 
 /// Each open request has its own socket, and up to ten messages.
@@ -44,6 +45,11 @@ trait Api: Send + Sync {
     fn send_batch(&self, target: String, entries: Vec<Entry>) -> Pending<Outcomes>;
 
     fn check(&self, target: String) -> Pending<Option<Finding>>;
+
+    /// A queue keeps its messages itself.
+    fn subscribers(&self, _target: String) -> Pending<Subscribers> {
+        Box::pin(async { Ok(Subscribers::Present) })
+    }
 }
 
 impl Destination for Options {
@@ -87,6 +93,24 @@ struct Aws {
     batches: Batches,
 }
 
+impl Aws {
+    /// Returns the errors about the targets of these topics that have no subscriber.
+    async fn unsubscribed(&self, topics: &[String]) -> Vec<Finding> {
+        let options = &*self.options;
+        let needed = topics.iter().filter(|topic| !options.exempt.contains(topic));
+        let mut targets: BTreeSet<String> = needed.map(|topic| options.target_of(topic)).collect();
+        targets.extend(options.target.fixed().filter(|_| options.exempt.is_empty()).map(str::to_owned));
+        let mut findings = Vec::new();
+        for target in targets {
+            // The check of the target reports a failure.
+            if let Ok(Subscribers::Absent(error)) = self.api.subscribers(target.clone()).await {
+                findings.push(Finding::of(Severity::Error, target, error.message));
+            }
+        }
+        findings
+    }
+}
+
 impl Connection for Aws {
     fn send(self: Arc<Self>, message: Message) -> Pending<()> {
         Box::pin(async move {
@@ -102,6 +126,16 @@ impl Connection for Aws {
             }
             outcome
         })
+    }
+
+    fn subscriber_address(&self, message: &Message) -> Option<String> {
+        let topic = &*message.record.topic;
+        let needs_subscriber = matches!(self.options.service, Service::Sns) && !self.options.exempt.contains(topic);
+        needs_subscriber.then(|| self.options.target_of(topic))
+    }
+
+    fn subscribers(self: Arc<Self>, target: String) -> Pending<Subscribers> {
+        self.api.subscribers(target)
     }
 
     fn probe(self: Arc<Self>) -> Pending<()> {
@@ -133,6 +167,7 @@ impl Connection for Aws {
                     outcome => outcome?,
                 });
             }
+            findings.extend(self.unsubscribed(&topics).await);
             Ok(findings)
         })
     }

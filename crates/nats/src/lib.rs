@@ -5,7 +5,9 @@
 #[cfg(feature = "transport")]
 mod transport;
 
-use walpost_sink::{DebeziumSink, Key, Kind, LOGIN_KEYS, PARTITIONS_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
+use walpost_sink::{
+    DebeziumSink, EXEMPT_KEY, Key, Kind, LOGIN_KEYS, PARTITIONS_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType,
+};
 
 /// The destination `nats`.
 pub const KIND: Kind = Kind {
@@ -70,6 +72,7 @@ const KEYS: &[Key] = &[
         samples: ["true", "false"],
         doc: &["Starts TLS before the server's greeting, for a server with `handshake_first` or behind a TLS proxy."],
     },
+    EXEMPT_KEY,
     TIMEOUT_KEY,
 ];
 

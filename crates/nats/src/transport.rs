@@ -2,6 +2,7 @@
 
 mod batch;
 mod check;
+mod interest;
 mod message;
 mod options;
 mod reader;
@@ -17,7 +18,9 @@ use serde::Deserialize;
 use session::{Session, Unanswered};
 use walpost_core::problem::finding::Finding;
 use walpost_core::util::options::OptionError;
-use walpost_sink::{Connection, Destination, ErrorKind, Message, Node, Pending, Reader, SendError, Values};
+use walpost_sink::{
+    Connection, Destination, ErrorKind, Message, Node, Pending, Reader, SendError, Subscribers, Values,
+};
 
 const CONCURRENCY: usize = 1000;
 
@@ -165,6 +168,18 @@ impl Connection for JetStream {
             return Box::pin(async move { self.publish(&first).await.map(|()| 0) });
         }
         Box::pin(async move { self.publish_run(&first, &later).await })
+    }
+
+    fn subscriber_address(&self, message: &Message) -> Option<String> {
+        if self.options.exempt.contains(&message.record.topic) {
+            return None;
+        }
+        // An invalid subject makes a dead letter.
+        self.options.subjects.of(&message.record).ok()
+    }
+
+    fn subscribers(self: Arc<Self>, subject: String) -> Pending<Subscribers> {
+        Box::pin(async move { interest::subscribers(&self.session, &subject).await })
     }
 
     fn probe(self: Arc<Self>) -> Pending<()> {

@@ -5,7 +5,7 @@
 #[cfg(feature = "transport")]
 mod transport;
 
-use walpost_sink::{DebeziumSink, Key, Kind, PROXY_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
+use walpost_sink::{DebeziumSink, EXEMPT_KEY, Key, Kind, PROXY_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
 
 /// The destination `pubsub`.
 pub const KIND: Kind = Kind {
@@ -74,6 +74,7 @@ const KEYS: &[Key] = &[
         samples: ["256", "16"],
         doc: &["The most requests at one time, from 1 to 1000. Timeouts and throttling lower their number."],
     },
+    EXEMPT_KEY,
     PROXY_KEY,
     TIMEOUT_KEY,
 ];

@@ -17,7 +17,7 @@ use options::Options;
 use run_limits::RunLimits;
 use walpost_core::problem::finding::Finding;
 use walpost_core::util::options::OptionError;
-use walpost_sink::{Connection, Destination, ErrorKind, Message, Pending, Requests, SendError, Values};
+use walpost_sink::{Connection, Destination, ErrorKind, Message, Pending, Requests, SendError, Subscribers, Values};
 
 pub(crate) fn build(values: &Values) -> Result<Arc<dyn Destination>, OptionError> {
     let emulator = std::env::var(options::EMULATOR_VARIABLE).ok();
@@ -89,6 +89,16 @@ impl Connection for PubSub {
                 }
             }
         })
+    }
+
+    fn subscriber_address(&self, message: &Message) -> Option<String> {
+        let topic = &*message.record.topic;
+        // An invalid name makes a dead letter.
+        (encoding::is_topic(topic) && !self.api.options.exempt.contains(topic)).then(|| topic.to_owned())
+    }
+
+    fn subscribers(self: Arc<Self>, topic: String) -> Pending<Subscribers> {
+        Box::pin(async move { check::subscribers(&self.api, &topic).await })
     }
 
     fn probe(self: Arc<Self>) -> Pending<()> {

@@ -32,13 +32,6 @@ pub fn unsafe_setting(subject: &str, message: &str, remedy: impl Into<Hint>) -> 
     Finding::warning(codes::DESTINATION_UNSAFE, subject, message, remedy)
 }
 
-/// Returns the warning about a topic that discards each event which it acknowledges. Unlike a weak setting, this is a loss
-/// that is happening, so the running relay does not call itself healthy.
-#[must_use]
-pub fn discarding(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
-    Finding::warning(codes::DESTINATION_DISCARDS, subject, message, remedy)
-}
-
 /// Returns whether a server's version is known to be before this major and minor version.
 ///
 /// ```
@@ -128,9 +121,7 @@ impl Audit {
 }
 
 fn report_unsafe_setting(finding: Finding, logged: &mut BTreeSet<String>) {
-    let is_loss = finding.code == codes::DESTINATION_DISCARDS;
-    let is_weak_setting = finding.code == codes::DESTINATION_UNSAFE && finding.severity != Severity::Note;
-    if !is_loss && !is_weak_setting {
+    if finding.code != codes::DESTINATION_UNSAFE || finding.severity == Severity::Note {
         return;
     }
     if logged.len() >= MAX_WARNINGS {
@@ -139,11 +130,7 @@ fn report_unsafe_setting(finding: Finding, logged: &mut BTreeSet<String>) {
     if logged.insert(finding.to_string()) {
         log_finding!(&finding);
     }
-    if is_loss {
-        lasting::show(finding, Lifetime::UNLESS_RENEWED);
-    } else {
-        lasting::show_setting(finding, Lifetime::UNLESS_RENEWED);
-    }
+    lasting::show_setting(finding, Lifetime::UNLESS_RENEWED);
 }
 
 #[cfg(test)]

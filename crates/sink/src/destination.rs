@@ -11,7 +11,7 @@ use walpost_core::problem::hint::Hint;
 use walpost_core::problem::text::without_separators;
 use walpost_core::util::quotable::is_quotable;
 
-use crate::{Message, Reader, Requests};
+use crate::{Message, Reader, Requests, Subscribers};
 
 /// A running operation. It must time out by itself, and may be dropped at any point.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, SendError>> + Send>>;
@@ -59,6 +59,16 @@ pub trait Connection: Send + Sync {
     fn send_run(self: Arc<Self>, first: Message, _later: Vec<Message>) -> Pending<usize> {
         let sent = self.send(first);
         Box::pin(async { sent.await.map(|()| 0) })
+    }
+
+    /// Returns where this message needs a subscriber, if the destination would otherwise acknowledge and discard it.
+    fn subscriber_address(&self, _message: &Message) -> Option<String> {
+        None
+    }
+
+    /// Looks for subscribers at such an address. It fails with a closed route if the address does not exist.
+    fn subscribers(self: Arc<Self>, _address: String) -> Pending<Subscribers> {
+        Box::pin(async { Ok(Subscribers::Present) })
     }
 
     /// Fails if an idle connection no longer reaches the server.

@@ -14,7 +14,8 @@ use walpost_core::util::backoff::Backoff;
 
 use crate::audit::Audit;
 use crate::queues::{Queues, Retries, Run};
-use crate::{Connection, Destination, ErrorKind, Message, SendError};
+use crate::subscriptions::Subscriptions;
+use crate::{Connection, Destination, ErrorKind, Message, Pending, RecordLoss, SendError};
 
 /// How often to look for changed credentials.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(2);
@@ -44,6 +45,7 @@ pub struct KeyOrdered {
     relay: Arc<str>,
     queues: Queues,
     audit: Audit,
+    subscriptions: Subscriptions,
     sends: JoinSet<Answer>,
     connection: Option<Arc<dyn Connection>>,
     /// Counts the lost connections, so that a late error cannot close a newer one.
@@ -72,7 +74,13 @@ struct Answer {
 
 impl KeyOrdered {
     /// Creates the sink of the relay with this name. It connects when the caller first waits for reports.
-    pub fn new(destination: Arc<dyn Destination>, reload: Reload, relay: &str, retries: Retries) -> Self {
+    pub fn new(
+        destination: Arc<dyn Destination>,
+        reload: Reload,
+        relay: &str,
+        retries: Retries,
+        record_loss: RecordLoss,
+    ) -> Self {
         let start = Moment::since_origin(Duration::ZERO);
         let mut queues = Queues::new(destination.concurrency(), destination.requests(), retries);
         queues.batches_keyless_records = destination.batches_keyless_records();
@@ -82,6 +90,7 @@ impl KeyOrdered {
             reload,
             relay: relay.into(),
             audit: Audit::default(),
+            subscriptions: Subscriptions::new(record_loss),
             sends: JoinSet::new(),
             connection: None,
             generation: 0,
@@ -111,6 +120,7 @@ impl KeyOrdered {
     /// Waits at most `limit` for the open records, and returns the remaining reports.
     pub async fn close(mut self, limit: Duration) -> Vec<Delivery> {
         self.withdraw_all(limit).await;
+        let _ = timeout(limit, self.subscriptions.finish(self.connection.as_ref())).await;
         if let Some(connection) = &self.connection {
             let _ = timeout(limit.min(AUDIT_GRACE), self.audit.finish(connection)).await;
         }
@@ -139,7 +149,13 @@ impl KeyOrdered {
         let message = |record| Message { record, relay: Arc::clone(&self.relay) };
         while let Some(Run { ticket, first, later }) = self.queues.start(now, |topic| connection.max_run(topic)) {
             let topic = Arc::clone(&first.topic);
-            let send = Arc::clone(connection).send_run(message(first), later.into_iter().map(message).collect());
+            let first = message(first);
+            let later = later.into_iter().map(message).collect();
+            let connection = Arc::clone(connection);
+            let send: Pending<usize> = match connection.subscriber_address(&first) {
+                Some(address) => Box::pin(self.subscriptions.address(address).send(connection, first, later)),
+                None => connection.send_run(first, later),
+            };
             self.sends.spawn(async move { Answer { ticket, generation, topic, outcome: send.await } });
         }
         self.queues.next_start(now).map_or(self.upkeep_at, |at| at.min(self.upkeep_at))
@@ -149,6 +165,7 @@ impl KeyOrdered {
         self.upkeep_at = now.after(UPKEEP_INTERVAL);
         self.queues.history.expire(now);
         self.audit.renew(now);
+        self.subscriptions.upkeep(self.connection.as_ref());
         if let Some(destination) = (self.reload)() {
             self.destination = destination;
             self.denial = None;

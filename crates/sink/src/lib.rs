@@ -13,11 +13,12 @@ mod message;
 mod queues;
 mod reader;
 mod servers;
+mod subscriptions;
 mod template;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use audit::{SHORT_RETENTION_SECONDS, blocked, closed_route, discarding, is_older, unsafe_setting, untested};
+pub use audit::{SHORT_RETENTION_SECONDS, blocked, closed_route, is_older, unsafe_setting, untested};
 pub use destination::{Connection, Destination, ErrorKind, Pending, SendError};
 pub use key_ordered::{KeyOrdered, Reload};
 pub use kind::{
@@ -28,6 +29,7 @@ pub use message::{KEY_HEADER, Message, TOMBSTONE_HEADER, TOPIC_HEADER, percent_e
 pub use queues::Retries;
 pub use reader::{Reader, Removals, Stored};
 pub use servers::{CONNECT_TIMEOUT, Node, Scheme, Servers, is_loopback};
+pub use subscriptions::{Discarded, EXEMPT_KEY, Exempt, RecordLoss, Subscribers};
 pub use template::{PARTITIONS_KEY, Placeholder, Template, uses_type};
 
 /// Locks a mutex. A panic ends the process, so poisoning carries no information.

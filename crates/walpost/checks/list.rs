@@ -129,6 +129,7 @@ list! {
     poll::retrying_rows: Poll, Health, [Check, Status, Relay], RepeatsOn(Sign::WaitingRows);
     poll::progress: Poll, Health, [Check, Status], NotInRelay(ReadsRows);
     records::tables: Database, Role, [Check, Status, Relay];
+    records::discarded_events: Database, Health, [Check, Status, Relay];
     records::support_tables: Database, Role, [AfterSetUp];
     setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start, AfterSetUp];
     setup::exposed_outboxes: Database, Setup, [Check, Status, Start, BeforeSetUp, AfterSetUp],

@@ -4,6 +4,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::objects::{Object, RelayTable};
 
 use super::{Checked, Context};
+use crate::backends::discards;
 use crate::operations::reconfiguring::profile::Profile;
 use crate::operations::reconfiguring::{destination, switch};
 use crate::operations::recovering::backfill;
@@ -34,6 +35,11 @@ pub(super) async fn changes(context: &Context) -> Checked {
         return Ok(Vec::new());
     }
     destination::changes(context.sql().await?, &context.configured).await
+}
+
+/// Reports the events that a topic without subscribers may have discarded.
+pub(super) async fn discarded_events(context: &Context) -> Checked {
+    discards::findings(context.sql().await?, &context.configured).await
 }
 
 /// Reports that the instance which reads the slot has another configuration.

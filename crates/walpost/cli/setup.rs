@@ -23,6 +23,10 @@ pub(super) struct Init {
     /// Only stop reporting the rows of this outbox that have missed the stream
     #[arg(long, value_name = "TABLE", conflicts_with_all = SETUP_OPTIONS, conflicts_with = "retire")]
     pub(super) accept_gap: Option<dlq::Outbox>,
+    /// Only stop reporting the events that this topic has discarded for lack of a subscriber
+    #[arg(long, value_name = "TOPIC", conflicts_with_all = SETUP_OPTIONS)]
+    #[arg(conflicts_with_all = ["dry_run", "retire", "accept_gap", "alter_publication"])]
+    pub(super) accept_discarded: Option<String>,
     /// Only change the publication, while the relay keeps running
     ///
     /// The same transaction records that no row was skipped, so walpost reports no gap. Add --dry-run for the SQL.
@@ -66,6 +70,9 @@ impl Init {
         }
         if let Some(table) = &self.accept_gap {
             return commands::accept_gap(settings, table.0.clone()).await;
+        }
+        if let Some(topic) = &self.accept_discarded {
+            return commands::accept_discarded(settings, topic).await;
         }
         if let Some(change) = self.alter_publication {
             return commands::alter_publication(settings, change.into(), &self.unaffected_slot, self.dry_run).await;

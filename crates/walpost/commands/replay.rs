@@ -27,6 +27,7 @@ use walpost_postgres::own_records::{erased, origin};
 
 use super::counted;
 use super::resend::{Sorted, Spool};
+use crate::backends::discards;
 use crate::config::Settings;
 use crate::operations::monitoring::slot_copy;
 use crate::operations::recovering::continuity::checklist::Checklist;
@@ -68,6 +69,8 @@ async fn run(configured: &Settings, options: &Replay) -> Result<(), SetupError> 
         print("there is no open gap, so there is nothing to resend");
         return Ok(());
     }
+    let mut losses = discards::open(&sql, settings).await?;
+    losses.retain(|(_, loss)| request.resends_all(&loss.topic, loss.since));
     sql.keep_facts();
     let plans = plan::outboxes(&sql, settings, request, &gaps).await?;
     let is_sorted = options.is_agreed || progress.position.events > 0;
@@ -98,6 +101,9 @@ async fn run(configured: &Settings, options: &Replay) -> Result<(), SetupError> 
                 *rows += tally.events() - progress.position.events - sent;
             }
             print(&format!("resent {}", counted(sent, "event")));
+            if progress.position.events + sent == tally.events() {
+                discards::close(settings, &losses).await?;
+            }
         }
     }
     if closes_gaps && gaps.since().is_some() {

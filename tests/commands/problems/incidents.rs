@@ -260,14 +260,11 @@ fn topic_has_no_subscription(mut site: Site) {
     site.pubsub().state().subscriptions.clear();
     site.start();
     site.insert(ROUTE, "42");
-    let causes = &["[destination_discards] … discards them"];
-    let expected =
-        Expected { causes, remote: &[], hint: "gcloud pubsub subscriptions create", alert: "WalpostFinding" };
+    let causes = &["no subscription"];
+    let hint = "gcloud pubsub subscriptions create";
+    let expected = Expected { causes, remote: &["[destination_route_closed]"], hint, alert: waiting_alert(&site) };
     site.assert_shown(&expected);
     site.create_topic(ROUTE);
-    // Otherwise, the warning would last for three minutes after the last check that found the problem.
-    site.start();
-    site.insert(ROUTE, "42");
     site.assert_ended(&expected);
 }
 

@@ -8,6 +8,7 @@ use walpost_testkit::relay::Says as _;
 
 use crate::support::emulator::emulator;
 use crate::support::manual::root;
+use crate::support::rig::LIMIT;
 use crate::support::shop::{MODES, Shop, TOPIC};
 
 fn shop_at(emulator: &Emulator, mode: &str) -> Shop {
@@ -82,5 +83,5 @@ fn topic_that_was_created_again_has_lost_its_subscription() {
     emulator.call("DELETE", &format!("topics/{TOPIC}"), &json!({})).unwrap();
     assert!(shop.call("check").output.says("error: [destination_route_closed] … NOT_FOUND"));
     emulator.call("PUT", &format!("topics/{TOPIC}"), &json!({})).unwrap();
-    shop.catch_up().assert_said(0, &["[destination_discards] … discards them"]);
+    shop.rig.start().wait_for_log("[destination_route_closed] … no subscription", LIMIT).unwrap();
 }

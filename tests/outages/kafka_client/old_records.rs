@@ -47,11 +47,11 @@ fn own_layout(label: &str, mode: &str) -> Rig {
 fn write_aged(rig: &Rig, topic: &str, age: &str) {
     rig.sql(&format!(
         "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, occurred_at) \
-         SELECT '{topic}', 'key', 'E', to_jsonb(n), now() - interval '{age}' FROM generate_series(1, 3) AS n"
+         SELECT '{topic}', n, 'E', to_jsonb(n), now() - interval '{age}' FROM generate_series(1, 3) AS n"
     ));
 }
 
-/// Asserts that the topic has the three events in order, and whether they have got the time of sending.
+/// Asserts that the topic has the three events, and whether they have got the time of sending.
 #[track_caller]
 fn assert_dated(rig: &Rig, topic: &str, is_redated: bool) {
     let millis = |time: &str| -> i64 {
@@ -61,7 +61,9 @@ fn assert_dated(rig: &Rig, topic: &str, is_redated: bool) {
     let own_ms = millis("occurred_at");
     let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&rig.topic(topic)]).unwrap();
     let records = consumer.read_count(3, LIMIT).unwrap();
-    assert_eq!(Vec::from_iter(records.iter().map(Received::value_text)), ["1", "2", "3"], "{topic}");
+    let mut values = Vec::from_iter(records.iter().map(Received::value_text));
+    values.sort();
+    assert_eq!(values, ["1", "2", "3"], "{topic}");
     for record in records {
         if is_redated {
             assert_eq!(record.header("walpost-timestamp"), Some(own_ms.to_string().as_str()), "{topic}");

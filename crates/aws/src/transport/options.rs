@@ -6,7 +6,7 @@ use std::time::Duration;
 use aws_credential_types::Credentials;
 use walpost_core::util::options::OptionError;
 use walpost_http::{Network, Uri};
-use walpost_sink::{Node, Placeholder, Template, Values};
+use walpost_sink::{Exempt, Node, Placeholder, Template, Values};
 
 #[derive(Clone, Copy)]
 pub(super) enum Service {
@@ -26,6 +26,7 @@ pub(super) struct Options {
     pub(super) login: Login,
     pub(super) timeout: Duration,
     pub(super) network: Network,
+    pub(super) exempt: Exempt,
     /// Whether AWS has accepted the credentials since the start.
     pub(super) has_delivered: AtomicBool,
 }
@@ -73,6 +74,7 @@ impl Options {
             login: login(values)?,
             timeout: Duration::from_millis(values.number("timeout_ms")),
             network: values.network()?,
+            exempt: Exempt::new(values),
             has_delivered: AtomicBool::new(false),
         })
     }

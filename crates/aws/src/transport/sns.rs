@@ -5,7 +5,7 @@ use aws_sdk_sns::error::{BuildError, ProvideErrorMetadata as _};
 use aws_sdk_sns::operation::list_subscriptions_by_topic::ListSubscriptionsByTopicOutput;
 use aws_sdk_sns::types::{MessageAttributeValue, PublishBatchRequestEntry};
 use walpost_core::problem::finding::Finding;
-use walpost_sink::{Pending, SendError, unsafe_setting};
+use walpost_sink::{Pending, SendError, Subscribers, unsafe_setting};
 
 use super::entry::{ATTRIBUTE_TYPE, Entry};
 use super::{Api, Outcomes, classify};
@@ -46,15 +46,27 @@ impl Api for Client {
             Ok(risk(&target, &answer))
         })
     }
+
+    fn subscribers(&self, target: String) -> Pending<Subscribers> {
+        let request = self.list_subscriptions_by_topic().topic_arn(&target);
+        Box::pin(async move {
+            let listed = match request.send().await {
+                Ok(listed) => listed,
+                Err(error) if error.code().is_some_and(classify::is_forbidden) => return Ok(Subscribers::Present),
+                Err(error) => return Err(classify::request(&target, &error)),
+            };
+            // A pending subscription has a word in place of its ARN.
+            let mut arns = listed.subscriptions().iter().filter_map(|subscription| subscription.subscription_arn());
+            if listed.next_token.is_some() || arns.any(|arn| arn.starts_with("arn:")) {
+                return Ok(Subscribers::Present);
+            }
+            let what = format!("the SNS topic {target} has no confirmed subscription");
+            Ok(Subscribers::Absent(SendError::unsubscribed("sns", &what, "subscribe a queue to it")))
+        })
+    }
 }
 
 fn risk(target: &str, listed: &ListSubscriptionsByTopicOutput) -> Option<Finding> {
-    // A pending subscription has a word in place of its ARN.
-    let mut arns = listed.subscriptions().iter().filter_map(|subscription| subscription.subscription_arn());
-    if listed.next_token.is_none() && !arns.any(|arn| arn.starts_with("arn:")) {
-        let warning = "it has no confirmed subscription, so it delivers its events to nobody";
-        return Some(unsafe_setting(target, warning, "subscribe a queue before the relay runs"));
-    }
     let mut endpoints = listed.subscriptions().iter().filter_map(|subscription| subscription.endpoint());
     let standard = endpoints.find(|endpoint| target.ends_with(".fifo") && !endpoint.ends_with(".fifo"))?;
     Some(unsafe_setting(target, &format!("its subscriber {standard} does not keep the order"), "use a FIFO queue"))

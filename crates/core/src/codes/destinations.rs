@@ -26,8 +26,8 @@ section! {
     DESTINATION_UNFIT = "destination_unfit": "The destination's protocol cannot carry the record's key or headers.";
     DESTINATION_UNSAFE = "destination_unsafe" (Lasting): "A setting can lose or expose events. Follow the hint.";
     DESTINATION_DISCARDS = "destination_discards" (Lasting):
-        "A Pub/Sub topic has no subscription, so it discards its events. See \
-         [Pub/Sub](pubsub.md#settings-that-lose-events).";
+        "A topic has lost its last subscriber, and may have discarded events. \
+         [Replay them, or accept the loss](destinations.md#topics-without-subscribers).";
     DESTINATION_SLOW = "destination_slow": "A setting of the destination delays events. Follow the hint.";
     DESTINATION_UNTESTED = "destination_untested": "`check` sends no event, so it cannot test everything.";
     DESTINATION_RELOADED = "destination_reloaded": "A secret or TLS file of the sink has changed, and is now in use.";

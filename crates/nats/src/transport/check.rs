@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_sink::{
-    ErrorKind, SHORT_RETENTION_SECONDS, SendError, Servers, blocked, closed_route, is_older, unsafe_setting, untested,
+    ErrorKind, SHORT_RETENTION_SECONDS, SendError, Servers, Subscribers, blocked, closed_route, is_older,
+    unsafe_setting, untested,
 };
 
-use super::JetStream;
 use super::subjects::is_subject;
+use super::{JetStream, interest};
 
 use super::options::TLS;
 
@@ -22,7 +24,15 @@ pub(super) async fn findings(jetstream: &JetStream, topics: &[String]) -> Result
     findings.push(untested("sink.nats", &format!("only an event can test the permission to publish{types}"), ""));
     let subjects =
         topics.iter().filter(|topic| is_subject(topic)).flat_map(|topic| jetstream.options.subjects.all(topic));
-    check_subjects(jetstream, subjects.collect(), findings).await
+    let mut findings = check_subjects(jetstream, subjects.collect(), findings).await?;
+    let options = &jetstream.options;
+    let needed = topics.iter().filter(|topic| is_subject(topic) && !options.exempt.contains(topic));
+    for subject in needed.flat_map(|topic| options.subjects.all(topic)).collect::<BTreeSet<_>>() {
+        if let Subscribers::Absent(error) = interest::subscribers(&jetstream.session, &subject).await? {
+            findings.push(Finding::of(Severity::Error, format!("subject {subject}"), error.message));
+        }
+    }
+    Ok(findings)
 }
 
 fn old_version(version: &str) -> Option<Finding> {
@@ -135,9 +145,6 @@ fn risks(config: &Value) -> Vec<(&'static str, &'static str)> {
     }
     if config["persist_mode"] == "async" {
         risks.push(("it acknowledges an event before writing it", "use the default persist_mode"));
-    }
-    if config["retention"] == "interest" {
-        risks.push(("it discards an event that no consumer matches", "use the retention limits or workqueue"));
     }
     if (is_limited("max_msgs") || is_limited("max_bytes")) && config["discard"] != "new" {
         risks.push(("it drops its oldest events when it is full, even unread ones", "set discard to new"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_nats::ConnectOptions;
 use walpost_core::util::options::OptionError;
 use walpost_http::Roots;
-use walpost_sink::{ErrorKind, Scheme, SendError, Servers, Values};
+use walpost_sink::{ErrorKind, Exempt, Scheme, SendError, Servers, Values};
 
 use super::subjects::Subjects;
 
@@ -16,6 +16,7 @@ pub(super) struct Options {
     pub(super) servers: Servers,
     pub(super) subjects: Subjects,
     pub(super) timeout: Duration,
+    pub(super) exempt: Exempt,
     login: Login,
     is_tls_first: bool,
 }
@@ -38,7 +39,14 @@ impl Options {
             return Err(OptionError::new("tls_first", "[config_conflict] the URL does not use TLS; change its scheme"));
         }
         let timeout = Duration::from_millis(values.number("timeout_ms"));
-        Ok(Self { login: login(values, &servers)?, subjects: Subjects::new(values)?, servers, timeout, is_tls_first })
+        Ok(Self {
+            login: login(values, &servers)?,
+            subjects: Subjects::new(values)?,
+            exempt: Exempt::new(values),
+            servers,
+            timeout,
+            is_tls_first,
+        })
     }
 
     pub(super) fn for_client(&self) -> Result<ConnectOptions, SendError> {

@@ -128,6 +128,11 @@ impl Session {
         self.api(&format!("STREAM.INFO.{name}"), &json!({})).await
     }
 
+    /// Returns the first page of a stream's consumers.
+    pub(super) async fn consumers(&self, stream: &str) -> Result<Value, SendError> {
+        self.api(&format!("CONSUMER.LIST.{stream}"), &json!({})).await
+    }
+
     /// Returns how many messages of a subject its stream has.
     pub(super) async fn subject_messages(&self, stream: &str, subject: &str) -> Result<u64, SendError> {
         let info = self.api(&format!("STREAM.INFO.{stream}"), &json!({ "subjects_filter": subject })).await?;

@@ -8,7 +8,7 @@ use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_sink::{
-    ErrorKind, SHORT_RETENTION_SECONDS, SendError, blocked, closed_route, discarding, is_loopback, unsafe_setting,
+    ErrorKind, SHORT_RETENTION_SECONDS, SendError, Subscribers, blocked, closed_route, is_loopback, unsafe_setting,
     untested,
 };
 
@@ -31,6 +31,13 @@ const ALLOW_READING: &str = "grant walpost's account roles/pubsub.viewer on the 
 #[serde(rename_all = "camelCase")]
 struct Topic {
     message_retention_duration: Option<String>,
+}
+
+impl Topic {
+    /// Returns for how many seconds it keeps its messages.
+    fn retention(&self) -> u64 {
+        seconds(self.message_retention_duration.as_deref()).unwrap_or_default()
+    }
 }
 
 #[derive(Deserialize)]
@@ -75,6 +82,44 @@ pub(super) async fn findings(api: &Api, topics: &[String]) -> Result<Vec<Finding
         findings.extend(found?);
     }
     Ok(findings)
+}
+
+/// Returns whether a subscription or the topic's own retention would keep a message, with as few calls as possible.
+pub(super) async fn subscribers(api: &Api, name: &str) -> Result<Subscribers, SendError> {
+    let options = &*api.options;
+    let refused = |refusal: Refusal| match refusal.status.as_str() {
+        "PERMISSION_DENIED" | "UNIMPLEMENTED" => Ok(Subscribers::Present),
+        _ => Err(refusal.to_error(options, name)),
+    };
+    let resource = options.resource(name);
+    match api.get::<Topic>(&resource).await? {
+        Ok(topic) if topic.retention() > 0 => return Ok(Subscribers::Present),
+        Ok(_) => {}
+        Err(refusal) => return refused(refusal),
+    }
+    let names = match api.get::<SubscriptionNames>(&subscriptions_path(&resource)).await? {
+        Ok(names) if names.next_page_token.is_empty() => names.subscriptions,
+        Ok(_) => return Ok(Subscribers::Present),
+        Err(refusal) => return refused(refusal),
+    };
+    for name in names {
+        let Some(path) = subscription_path(&name) else { return Ok(Subscribers::Present) };
+        match api.get::<Subscription>(&path).await? {
+            Ok(subscription) if subscription.detached => {}
+            Err(refusal) if refusal.status == "NOT_FOUND" => {}
+            _ => return Ok(Subscribers::Present),
+        }
+    }
+    Ok(Subscribers::Absent(unsubscribed(options, name)))
+}
+
+fn unsubscribed(options: &Options, topic: &str) -> SendError {
+    let what = format!("the Pub/Sub topic {topic} has no subscription and no retention");
+    SendError::unsubscribed("pubsub", &what, Hint::new("create one: ").shell(subscribe_command(options, topic)))
+}
+
+fn subscriptions_path(topic_resource: &str) -> String {
+    format!("{topic_resource}/subscriptions?pageSize={MAX_SUBSCRIPTIONS}")
 }
 
 /// Returns the error if Pub/Sub refuses a call that needs no role and no topic. An empty outbox names no topic to
@@ -183,12 +228,11 @@ fn unread(resource: &str, question: &str, refusal: &Refusal) -> Finding {
 
 async fn of_subscriptions(api: &Api, name: &str, topic: &Topic) -> Result<Vec<Finding>, SendError> {
     let resource = api.options.resource(name);
-    let path = format!("{resource}/subscriptions?pageSize={MAX_SUBSCRIPTIONS}");
-    let names = match api.get::<SubscriptionNames>(&path).await? {
+    let names = match api.get::<SubscriptionNames>(&subscriptions_path(&resource)).await? {
         Ok(names) => names,
         Err(refusal) => return Ok(vec![unread(&resource, WHETHER_KEPT, &refusal)]),
     };
-    let topic_retention = seconds(topic.message_retention_duration.as_deref()).unwrap_or_default();
+    let topic_retention = topic.retention();
     let mut findings = Vec::new();
     let mut readers = Readers::default();
     if !names.next_page_token.is_empty() || names.subscriptions.len() > MAX_SUBSCRIPTIONS {
@@ -238,7 +282,7 @@ impl Readers {
 
     fn finding(&self, options: &Options, topic: &str, retention: u64) -> Option<Finding> {
         let resource = options.resource(topic);
-        if self.may_take_all > 0 {
+        if self.may_take_all > 0 || options.exempt.contains(topic) {
             return None;
         }
         if self.filtered > 0 {
@@ -258,15 +302,11 @@ impl Readers {
             let remedy = Hint::new("create a subscription, and give it the events that the topic has kept: ");
             return Some(Finding::note(codes::DESTINATION_UNSAFE, resource, note, remedy.shell(commands)));
         }
-        let warning = match retention {
-            0 => "it has no subscription and no retention, so Pub/Sub accepts its events and discards them".to_owned(),
-            _ => format!("it has no subscription, so Pub/Sub discards its events after {retention} seconds"),
-        };
-        let remedy = Hint::new("create a subscription: ")
-            .shell(subscribe)
-            .text(". Then resend the discarded events, with a period that covers them all: ")
-            .walpost(format!("replay --topic {topic} --since 1h"));
-        Some(discarding(&resource, &warning, remedy))
+        if retention == 0 {
+            return Some(Finding::of(Severity::Error, SUBJECT, unsubscribed(options, topic).message));
+        }
+        let warning = format!("it has no subscription, so Pub/Sub discards its events after {retention} seconds");
+        Some(unsafe_setting(&resource, &warning, Hint::new("create a subscription: ").shell(subscribe)))
     }
 }
 

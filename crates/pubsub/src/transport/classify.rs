@@ -86,8 +86,8 @@ fn constant(value: &Value) -> Option<String> {
     is_constant.then(|| text.to_owned())
 }
 
-/// Returns the hint for a missing topic. A new topic discards events until it has a subscription, and the relay
-/// publishes as soon as the topic exists. So the command gives it a retention, from which a subscription can be filled.
+/// Returns the hint for a missing topic. A relay that may not read the subscriptions publishes as soon as the topic
+/// exists. So the command gives it a retention, from which a subscription can be filled.
 pub(super) fn create_topic(options: &Options, topic: &str) -> Hint {
     let hint = Hint::new("correct the project or the topic's name, or create the topic and a subscription");
     if options.is_emulator() {

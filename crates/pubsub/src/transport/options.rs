@@ -6,7 +6,7 @@ use walpost_core::util::options::OptionError;
 use walpost_google::{Login, Service};
 use walpost_http::oauth::Endpoint;
 use walpost_http::{Network, Uri};
-use walpost_sink::{TLS_KEYS, Values};
+use walpost_sink::{Exempt, TLS_KEYS, Values};
 
 /// Google's clients use the emulator that this variable names. Ignoring it would send a test's events to Google.
 pub(super) const EMULATOR_VARIABLE: &str = "PUBSUB_EMULATOR_HOST";
@@ -19,6 +19,7 @@ pub(super) struct Options {
     pub(super) network: Network,
     pub(super) concurrency: usize,
     pub(super) timeout: Duration,
+    pub(super) exempt: Exempt,
 }
 
 impl Options {
@@ -54,6 +55,7 @@ impl Options {
             login: is_encrypted.then(|| Login::new(Service::PubSub, file)),
             network: values.network()?,
             concurrency,
+            exempt: Exempt::new(values),
             timeout: Duration::from_millis(values.number("timeout_ms")),
         })
     }

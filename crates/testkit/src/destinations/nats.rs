@@ -70,7 +70,23 @@ impl Nats {
     ///
     /// Fails unless the request succeeds in time.
     pub fn manage(&self, operation: &str, topic: &str, arguments: &Value) -> Result<Value, Error> {
-        let subject = format!("$JS.API.STREAM.{operation}.{}", stream_name(topic));
+        self.call_api(&format!("STREAM.{operation}.{}", stream_name(topic)), arguments)
+    }
+
+    /// Adds a durable consumer with this name and filter to the stream of a topic.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server refuses.
+    pub fn add_consumer(&self, topic: &str, name: &str, filter: &str) -> Result<(), Error> {
+        let stream = stream_name(topic);
+        let config = json!({"durable_name": name, "filter_subject": filter, "ack_policy": "explicit"});
+        let arguments = json!({"stream_name": stream, "config": config});
+        self.call_api(&format!("CONSUMER.DURABLE.CREATE.{stream}.{name}"), &arguments).map(drop)
+    }
+
+    fn call_api(&self, operation: &str, arguments: &Value) -> Result<Value, Error> {
+        let subject = format!("$JS.API.{operation}");
         let request = async || {
             let client = connect(self.running_port()).await?;
             let answer = client.request(subject.clone(), arguments.to_string().into()).await?;

@@ -52,6 +52,8 @@ pub struct PubSubState {
     pub topics: BTreeMap<String, Value>,
     /// Each subscription's resource, by its short name. Its `topic` is a short name too.
     pub subscriptions: BTreeMap<String, Value>,
+    /// Whether the next request to publish finds all subscriptions deleted.
+    pub unsubscribes: bool,
     /// The relay's role.
     pub role: Role,
     /// The number of messages in each request that was accepted.
@@ -178,6 +180,9 @@ impl PubSubState {
         if self.has_schema && messages.iter().any(|message| message.body.len() >= OVERSIZED) {
             self.refused_messages += messages.len();
             return error(400);
+        }
+        if std::mem::take(&mut self.unsubscribes) {
+            self.subscriptions.clear();
         }
         self.request_sizes.push(messages.len());
         let ids = Vec::from_iter((0..messages.len()).map(|index| format!("{}{index:03}", self.request_sizes.len())));

@@ -13,6 +13,7 @@ use walpost_sink::{KeyOrdered, Retries};
 
 use super::dispatch::{dispatch, in_transactions, no_transactions};
 use super::{Null, Stdout};
+use crate::backends::discards;
 #[cfg(feature = "kafka")]
 use crate::config::settings::{DlqStoreKind, Store};
 use crate::config::settings::{Settings, SinkSettings};
@@ -87,7 +88,13 @@ impl SelectedSink {
             SinkSettings::Null => Ok(Self::Null(Null::default())),
             SinkSettings::Destination(destination) => {
                 let built = destination.build().map_err(|error| Failure::new(Class::Configuration, error.reason))?;
-                let mut sink = KeyOrdered::new(built, destination.reload(), settings.name(), retries(settings));
+                let mut sink = KeyOrdered::new(
+                    built,
+                    destination.reload(),
+                    settings.name(),
+                    retries(settings),
+                    discards::recorder(settings),
+                );
                 // A record does not name its outbox, so one outbox decides for all.
                 let mut outboxes = settings.all_outboxes().iter();
                 sink.order_across_topics(outboxes.any(|outbox| outbox.router.extensions().orders_across_topics));

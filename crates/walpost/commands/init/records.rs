@@ -1,4 +1,4 @@
-//! `walpost init --retire` and `--accept-gap`: the explicit steps that give up rows of a recorded outbox.
+//! `walpost init --retire`, `--accept-gap` and `--accept-discarded`: the explicit steps that give up events.
 
 use walpost_core::codes;
 use walpost_core::continuity::{Occasion, OpenGap, OutboxRecord};
@@ -8,6 +8,7 @@ use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
 
 use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::backends::discards;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::quoted;
@@ -60,6 +61,23 @@ pub(crate) async fn accept_gap(settings: Settings, table: TableName) -> Outcome 
     }
     entry.finish(0).await;
     report!("the skipped rows of {table} are no longer reported");
+    Ok(Exit::Success)
+}
+
+/// Ends the reports about the events that a topic has discarded.
+pub(crate) async fn accept_discarded(settings: Settings, topic: &str) -> Outcome {
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    refuse_foreign_code(&sql, &settings).await?;
+    let mut losses = discards::open(&sql, &settings).await?;
+    losses.retain(|(_, loss)| loss.topic == topic);
+    if losses.is_empty() {
+        let hint = Hint::new("for the topics that have, run: ").walpost("status");
+        return Err(refusal(format!("the topic {topic:?} has no open report of discarded events"), hint));
+    }
+    let entry = Audit::new(&settings, None, &[]).begin("accept discarded events", topic).await;
+    discards::close(&settings, &losses).await?;
+    entry.finish(0).await;
+    report!("the discarded events of {topic} are no longer reported");
     Ok(Exit::Success)
 }
 

@@ -92,6 +92,15 @@ impl Request {
         self.includes_unproven && self.to.is_none() && self.archive.is_none()
     }
 
+    /// Returns whether it sends all events of a topic from this time on, to that topic.
+    pub(super) fn resends_all(&self, topic: &str, since: Timestamp) -> bool {
+        let Selection { topics, keys, ids, types } = &self.selection;
+        let has_topic = topics.is_empty() || topics.iter().any(|selected| selected == topic);
+        let has_period = self.since() <= since && self.until.is_none() && !self.is_of_gap;
+        let has_all_rows = keys.is_empty() && ids.is_empty() && types.is_empty() && self.outbox.is_none();
+        has_topic && has_period && has_all_rows && self.to.is_none() && self.archive.is_none()
+    }
+
     pub(super) fn validate(&self, settings: &Settings) -> Result<(), CommandError> {
         let own_topics = [settings.checkpoint().topic(), settings.dead_letter().topic()];
         let (cause, hint) = if self.until.is_some_and(|until| until <= self.since) {
