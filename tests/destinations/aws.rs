@@ -1,6 +1,7 @@
 //! What is particular to SQS and SNS.
 
 use std::fs;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::json;
@@ -107,6 +108,53 @@ fn sns_topic_without_a_subscription_is_closed_until_it_has_one() {
         server.create_topic(&topic).unwrap();
         eventually("the event", || !server.take(&topic).unwrap().is_empty());
     }
+}
+
+#[test]
+fn sns_gives_the_type_and_the_files_headers_an_attribute_or_refuses_the_file() {
+    let requests = Arc::<Mutex<Vec<String>>>::default();
+    let seen = Arc::clone(&requests);
+    let topic = HttpServer::answering(move |request| {
+        let form = String::from_utf8_lossy(request.body()).into_owned();
+        if !form.contains("Action=PublishBatch") {
+            let denial = "<ErrorResponse><Error><Code>AuthorizationError</Code></Error></ErrorResponse>";
+            return std::future::ready((403, denial.to_owned()));
+        }
+        seen.lock().unwrap().push(form);
+        let result = "<PublishBatchResult><Successful><member><Id>0</Id></member></Successful></PublishBatchResult>";
+        std::future::ready((200, format!("<PublishBatchResponse>{result}</PublishBatchResponse>")))
+    });
+    let topic = topic.unwrap();
+    let mut shop = Shop::open("wal", &Webhook::start().unwrap(), 1);
+    shop.rig.walpost.set_variable("AWS_EC2_METADATA_DISABLED", "true");
+    shop.rig.configure(|config| config.sink("sns"));
+    shop.set("sink.sns", "topic_arn", "'arn:aws:sns:us-east-1:1:events.fifo'");
+    shop.set("sink.sns", "endpoint", &format!("'http://127.0.0.1:{}'", topic.port()));
+    for key in ["access_key_id", "secret_access_key"] {
+        shop.set("sink.sns", key, "'test'");
+    }
+    shop.rig.sql("DELETE FROM walpost.destination; ALTER TABLE outbox ALTER payload DROP NOT NULL");
+    let five = "v = 'a', w = 'a', x = 'a', y = '{aggregate_id}', z = '{aggregate_id}'";
+    shop.rig.configure(|config| config.outbox_key("headers", &format!("{{ {five} }}")));
+    let many = "(SELECT jsonb_object_agg('a' || n, 'v') FROM generate_series(1, 20) AS n)";
+    shop.write_with_headers("'k'", many);
+    shop.rig.sql(&format!("SELECT walpost.enqueue('order', 'k', 'Gone', NULL, {many}, tombstone => true)"));
+    shop.catch_up().assert_success();
+    let requests = requests.lock().unwrap().clone();
+    assert_eq!(requests.len(), 2);
+    for form in &requests {
+        let names = Vec::from_iter(form.split('&').filter_map(|field| Some(field.split_once(".Name=")?.1)));
+        assert_eq!(names.len(), 10, "{names:?}");
+        for name in ["id", "walpost-topic", "walpost-headers", "event_type", "v", "w", "x", "y", "z"] {
+            assert!(names.contains(&name), "{name}: {names:?}");
+        }
+    }
+    assert!(requests[1].contains("Name=walpost-tombstone"));
+
+    shop.rig.configure(|config| config.outbox_key("constant_headers", "{ u = 'a' }"));
+    let refused = shop.call("config check");
+    assert!(!refused.status.success());
+    assert!(format!("{}{}", refused.output, refused.log).says("[config_conflict] … 7 headers"));
 }
 
 #[test]

@@ -34,6 +34,11 @@ pub const SQS: Kind = Kind {
     build: None,
 };
 
+/// The most headers that are certain to be attributes of an SNS message, beside `id`.
+///
+/// A message has ten. One is the topic, one may say how to read the body, and one holds the remaining headers.
+pub const MAX_NAMED_HEADERS: usize = 6;
+
 /// The destination `sns`.
 pub const SNS: Kind = Kind {
     name: "sns",

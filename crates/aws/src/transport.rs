@@ -66,7 +66,7 @@ impl Destination for Options {
     }
 
     fn validate(&self, message: &Message) -> Result<(), SendError> {
-        Entry::new(message, self.is_fifo).map(drop)
+        Entry::new(message, self).map(drop)
     }
 
     fn connect(self: Arc<Self>) -> Pending<Arc<dyn Connection>> {
@@ -114,7 +114,7 @@ impl Aws {
 impl Connection for Aws {
     fn send(self: Arc<Self>, message: Message) -> Pending<()> {
         Box::pin(async move {
-            let entry = Entry::new(&message, self.options.is_fifo)?;
+            let entry = Entry::new(&message, &self.options)?;
             let mut outcome = self.batches.send(self.options.target_of(&message.record.topic), entry).await;
             match &mut outcome {
                 Ok(()) => self.options.has_delivered.store(true, Relaxed),

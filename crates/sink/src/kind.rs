@@ -179,6 +179,9 @@ pub const TLS_KEYS: &[Key] = &[
     },
 ];
 
+/// No key can have this name.
+const NAMED_HEADERS: &str = "named headers";
+
 /// The values of a section, by name. The reader has checked their types, and added the defaults of the numbers.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Values(pub BTreeMap<String, String>);
@@ -200,6 +203,17 @@ impl Values {
     #[must_use]
     pub fn list(&self, name: &str) -> Option<Vec<&str>> {
         Some(self.text(name)?.split(',').flat_map(str::split_whitespace).collect())
+    }
+
+    /// Adds the names of the headers that must stay visible to filters: the type's, and those that the file defines.
+    pub fn set_named_headers(&mut self, names: &[&str]) {
+        self.0.insert(NAMED_HEADERS.to_owned(), names.join(","));
+    }
+
+    /// Returns the names from [`set_named_headers`](Self::set_named_headers).
+    #[must_use]
+    pub fn named_headers(&self) -> Vec<&str> {
+        self.list(NAMED_HEADERS).unwrap_or_default()
     }
 
     /// Returns the names and values of a nested section.

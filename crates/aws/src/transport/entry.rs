@@ -6,6 +6,8 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 use walpost_sink::{KEY_HEADER, Message, SendError, TOMBSTONE_HEADER, TOPIC_HEADER, percent_encoded};
 
+use super::options::Options;
+
 const ENCODING_ATTRIBUTE: &str = "walpost-encoding";
 const PACKED_ATTRIBUTE: &str = "walpost-headers";
 
@@ -20,8 +22,8 @@ const MAX_MESSAGE_BYTES: usize = 1 << 20;
 /// A body must not be empty.
 const PLACEHOLDER: &str = "null";
 
-/// These are packed last, because filter policies and tracing libraries read them.
-const PREFERRED_HEADERS: [&str; 6] = ["id", "event_type", "eventType", "type", "ce_type", "traceparent"];
+/// These follow the headers that the file names, because filter policies and tracing libraries read them.
+const PREFERRED_HEADERS: [&str; 5] = ["event_type", "eventType", "type", "ce_type", "traceparent"];
 
 #[derive(Clone)]
 pub(super) struct Entry {
@@ -33,7 +35,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn new(message: &Message, is_fifo: bool) -> Result<Self, SendError> {
+    pub(super) fn new(message: &Message, options: &Options) -> Result<Self, SendError> {
         let record = &*message.record;
         let (body, marker) = match record.value.as_deref().map(|value| (value, as_text(value))) {
             Some((_, Some(text))) => (text.to_owned(), None),
@@ -44,10 +46,12 @@ impl Entry {
         let key = record.key.as_deref().map(percent_encoded);
         let own = [Some((TOPIC_HEADER, &*record.topic)), key.as_deref().map(|key| (KEY_HEADER, key)), marker];
         let own = own.into_iter().flatten().map(|(name, value)| (name, value.as_bytes()));
-        let id = is_fifo.then(|| message.deduplication_id());
+        let mut headers: Vec<_> = own.chain(row_headers(message)?).collect();
+        headers.sort_by_key(|(name, _)| Rank::of(name, &options.named_headers));
+        let id = options.is_fifo.then(|| message.deduplication_id());
         let entry = Self {
             body,
-            attributes: attributes(own.chain(row_headers(message)?).collect()),
+            attributes: attributes(headers),
             // Records without a key have no order, so each has its own group.
             group: id.as_ref().map(|id| record.key.as_deref().map_or_else(|| id.clone(), group)),
             deduplication_id: id,
@@ -70,9 +74,30 @@ fn row_headers(message: &Message) -> Result<Vec<(&str, &[u8])>, SendError> {
     if let Some(name) = [ENCODING_ATTRIBUTE, PACKED_ATTRIBUTE].into_iter().find(|name| headers.contains_key(name)) {
         return Err(SendError::unfit_header(name, "is reserved for the relay"));
     }
-    let mut headers: Vec<_> = headers.into_iter().map(|(name, value)| (name, &value[..])).collect();
-    headers.sort_by_key(|(name, _)| !PREFERRED_HEADERS.contains(name));
-    Ok(headers)
+    Ok(headers.into_iter().map(|(name, value)| (name, &value[..])).collect())
+}
+
+/// The order in which headers get the attributes.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Essential,
+    Named,
+    Preferred,
+    /// A FIFO message also has its key as its group.
+    Key,
+    Other,
+}
+
+impl Rank {
+    fn of(name: &str, named: &[String]) -> Self {
+        match name {
+            "id" | TOPIC_HEADER | TOMBSTONE_HEADER | ENCODING_ATTRIBUTE => Self::Essential,
+            KEY_HEADER => Self::Key,
+            _ if named.iter().any(|named| named == name) => Self::Named,
+            _ if PREFERRED_HEADERS.contains(&name) => Self::Preferred,
+            _ => Self::Other,
+        }
+    }
 }
 
 /// Packs the headers that cannot be attributes into one JSON object.

@@ -27,6 +27,8 @@ pub(super) struct Options {
     pub(super) timeout: Duration,
     pub(super) network: Network,
     pub(super) exempt: Exempt,
+    /// The headers that get the first attributes.
+    pub(super) named_headers: Vec<String>,
     /// Whether AWS has accepted the credentials since the start.
     pub(super) has_delivered: AtomicBool,
 }
@@ -75,6 +77,7 @@ impl Options {
             timeout: Duration::from_millis(values.number("timeout_ms")),
             network: values.network()?,
             exempt: Exempt::new(values),
+            named_headers: values.named_headers().into_iter().map(str::to_owned).collect(),
             has_delivered: AtomicBool::new(false),
         })
     }

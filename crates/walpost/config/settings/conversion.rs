@@ -10,6 +10,7 @@ mod events;
 mod filters;
 mod iam;
 mod json_fields;
+mod named_headers;
 mod outbox;
 mod poll;
 mod protection;
@@ -57,7 +58,10 @@ pub(in crate::config) fn from_file(
     let guard = conversion.guard(file);
     conversion.on_slot_lost(file);
     let sink = conversion.sink(file);
-    let destination = conversion.destination(file);
+    let mut destination = conversion.destination(file);
+    if let (Some(Some(destination)), Some(outboxes)) = (&mut destination, &outboxes) {
+        conversion.name_headers(file, outboxes, destination);
+    }
     let retention = conversion.retention(file, keys.archive);
     let dead_letter = conversion.dead_letter(file, sink.as_ref());
     let checkpoint = conversion.checkpoint(file, sink.as_ref(), name.as_deref());

@@ -83,6 +83,11 @@ impl OutboxList {
         Self { settings: settings.into(), all, tables }
     }
 
+    /// Returns the routers, in file order.
+    pub(super) fn routers(&self) -> impl Iterator<Item = &Router> {
+        self.settings.iter().map(|settings| &settings.outbox.router)
+    }
+
     fn of(&self, table: &TableName) -> Option<&OutboxSettings> {
         self.settings.iter().find(|settings| settings.outbox.table == *table)
     }

@@ -10,7 +10,7 @@ use crate::config::raw;
 use crate::config::raw::poll::Layout;
 use crate::config::value::{Property, Text};
 
-const PLACEMENT: &str = "table.fields.additional.placement";
+pub(super) const PLACEMENT: &str = "table.fields.additional.placement";
 
 /// The placeholder of `topic` for the route in lower case.
 pub(super) const LOWER_ROUTE: &str = "{route|lower}";
