@@ -123,9 +123,6 @@ configs:
       topic = "outbox.event.{route}"
       type_header = "eventType"
 
-      [dead_letter]
-      on_closed_route = "defer"
-
       [sink]
       type = "kafka"
 

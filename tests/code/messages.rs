@@ -79,7 +79,6 @@ fn every_finding_of_the_relay_is_passing_or_lasting() {
     let not_in_relay = [
         "backfill_invalid",
         "backfill_table_missing",
-        "deferral_reorders",
         "dlq_orphaned_name",
         "dlq_orphaned_store",
         "enqueue_exists",

@@ -124,8 +124,7 @@ fn kafka_is_down() {
 #[test]
 #[ignore = "slow: runs three commands until a relay has noticed the problem"]
 fn missing_topic_defers_its_events() {
-    let mut rig = ready("deferred");
-    rig.configure(|config| config.set("dead_letter", "on_closed_route", "'defer'"));
+    let rig = ready("deferred");
     insert(&rig, "refund", "'{}'");
     let logged = ["record_refused", "row_deferred"];
     assert_with_relay("missing_topic_defers_its_events", &rig, "[rows_deferred]", &logged);
@@ -134,7 +133,8 @@ fn missing_topic_defers_its_events() {
 #[test]
 #[ignore = "slow: runs three commands until a relay has noticed the problem"]
 fn missing_topic_holds_the_stream() {
-    let rig = ready("held");
+    let mut rig = ready("held");
+    rig.hold_at_closed_topics();
     insert(&rig, "refund", "'{}'");
     assert_with_relay("missing_topic_holds_the_stream", &rig, "[rows_held]", &["record_retried"]);
 }

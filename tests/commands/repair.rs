@@ -190,7 +190,8 @@ fn refuses_busy_slot_and_names_its_process() {
 #[ignore = "slow: starts many processes or waits for timers"]
 fn killed_fill_blocks_relay_and_restarts_from_same_time() {
     let postgres = tracking().start().unwrap();
-    let rig = stopped_on(&postgres, "killed");
+    let mut rig = stopped_on(&postgres, "killed");
+    rig.hold_at_closed_topics();
     drop_slot(&rig);
     rig.insert("lost", 0, 2000);
     // The topic does not exist, so the fill waits at this row.
@@ -216,6 +217,7 @@ fn killed_fill_blocks_relay_and_restarts_from_same_time() {
 fn interrupted_fill_keeps_checkpoint() {
     let postgres = tracking().start().unwrap();
     let mut rig = stopped_on(&postgres, "told");
+    rig.hold_at_closed_topics();
     rig.configure(|config| config.set("stop", "timeout_ms", "500"));
     drop_slot(&rig);
     rig.insert("lost", 0, 10);

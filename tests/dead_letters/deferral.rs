@@ -1,8 +1,9 @@
-//! With `on_closed_route = "defer"`, a closed route or an outbox that a file lacks delays only its own events.
+//! By default, a closed route or an outbox that a file lacks delays only its own events.
 
 mod added_outbox;
 mod newest;
 mod rollback;
+mod shared_topic;
 mod topics;
 mod webhook;
 

@@ -167,7 +167,7 @@ fn inventory_counts_keys_causes_and_bytes_of_open_entries() {
     let place = |ordinal| {
         Place::of(dead_letter(ordinal, "a", Cause::Parked).identity, dead_letter(0, "a", Cause::Parked).commit_time)
     };
-    let parked = |text, count, first| Parked { key: key(text), letters: count, first: place(first) };
+    let parked = |text, count, first| Parked { key: key(text), letters: count, first: place(first), has_failed: true };
     assert_eq!(inventory.parked, [parked("a", 3, 0), parked("b", 2, 3)]);
     assert_eq!((inventory.roots, inventory.parked_bytes), (3, size(1, "a") + size(2, "a") + size(4, "b")));
     fixture.dlq(&["drop", "--all", "--yes"]).assert_success();

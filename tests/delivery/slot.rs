@@ -155,7 +155,8 @@ fn refuses_invalidated_slot_with_reason() {
 #[ignore = "slow: extends refuses_invalidated_slot_with_reason"]
 fn exits_with_reason_when_slot_is_invalidated() {
     let postgres = with_low_wal_limit();
-    let rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "taken", &["public.outbox"]);
+    let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "taken", &["public.outbox"]);
+    rig.hold_at_closed_topics();
     let name = rig.database.name();
     let relay = rig.start_streaming();
     // The topic does not exist, so the row is held and the slot cannot advance.

@@ -144,6 +144,7 @@ fn checkpoint_passes_an_open_transaction_whose_rows_survive_a_kill() {
 #[ignore = "slow: starts many processes or waits for timers"]
 fn uncommitted_rows_count_toward_the_byte_limit() {
     let mut rig = Rig::ready("shared_limit", &["outbox"]);
+    rig.hold_at_closed_topics();
     set_work_mem(&rig, "64kB");
     rig.sql(interleaved::TABLES);
     rig.configure(|config| config.set("limits", "in_flight_bytes", "1048576"));

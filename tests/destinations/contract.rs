@@ -138,6 +138,7 @@ fn rejected_row_parks_only_its_key(mode: &str, server: &mut dyn Server) {
 
 fn missing_topic_is_held_or_dead_lettered(mode: &str, server: &mut dyn Server) {
     let mut shop = Shop::open(mode, server, server.port());
+    shop.rig.hold_at_closed_topics();
     shop.rig.sql("SELECT walpost.enqueue('late', 'k', 'E', '1')");
     let relay = shop.rig.start();
     relay.wait_for_log("[destination_route_closed]", LIMIT).unwrap();
@@ -155,7 +156,6 @@ fn missing_topic_is_held_or_dead_lettered(mode: &str, server: &mut dyn Server) {
 
 fn deferred_topic_delays_only_its_own_events(mode: &str, server: &mut dyn Server) {
     let mut shop = Shop::open(mode, server, server.port());
-    shop.set("dead_letter", "on_closed_route", r#""defer""#);
     shop.set("dead_letter", "flood_limit", "2");
     shop.rig.sql(
         "SELECT count(walpost.enqueue('late', 'k' || n % 5, 'E', '1', numbered => true)) FROM generate_series(1, 20) n",

@@ -150,6 +150,7 @@ fn second_sigterm_exits_immediately() {
 #[ignore = "slow: starts its own broker"]
 fn second_sigterm_exits_cleanly_while_kafka_tls_clients_are_busy() {
     let mut rig = Rig::ready_on(shared_postgres(), guarded_kafka().endpoint(), "twicetls", &["public.outbox"]);
+    rig.hold_at_closed_topics();
     log_in(&mut rig, "walpost", "SCRAM-SHA-256", "pearl-of-kafka");
     rig.configure(|config| config.set("stop", "timeout_ms", "600000").set("retry", "max_ms", "100"));
     for topic in rig.outboxes[0].topics() {

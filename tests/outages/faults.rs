@@ -271,6 +271,7 @@ fn stop_writes_a_file_checkpoint_while_postgres_is_unreachable() {
 #[test]
 fn missing_topic_is_named_and_holds_the_stream_until_created() {
     let mut rig = Rig::empty("missing");
+    rig.hold_at_closed_topics();
     rig.sql("CREATE TABLE outbox (id bigint, aggregatetype text, aggregateid text, payload text)");
     let route = rig.topic("${routedByValue}");
     rig.configure(|config| config.outbox("outbox", &[("route.topic.replacement", &route)]));

@@ -72,6 +72,7 @@ fn frozen_broker_makes_the_relay_unready_until_it_resumes() {
 #[test]
 fn missing_topic_is_reported_as_a_hold() {
     let mut rig = Rig::empty("closed");
+    rig.hold_at_closed_topics();
     rig.sql("CREATE TABLE outbox (id bigint, aggregatetype text, aggregateid text, payload text)");
     let route = rig.topic("${routedByValue}");
     rig.configure(|config| config.outbox("outbox", &[("route.topic.replacement", &route)]));

@@ -22,6 +22,7 @@ fn held_route(reason: &str) -> Symptom<'_> {
 #[test]
 fn deleted_topic_holds_delivery_until_it_is_recreated() {
     let mut rig = Rig::ready("deleted", &["public.outbox"]);
+    rig.hold_at_closed_topics();
     let relay = start_ready(&mut rig);
     rig.insert("before", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
@@ -94,6 +95,7 @@ fn allow_any_age(rig: &Rig) {
 #[test]
 fn rows_too_old_for_the_topic_hold_delivery_without_dead_lettering() {
     let mut rig = Rig::ready("aged", &["public.outbox"]);
+    rig.hold_at_closed_topics();
     insert_too_old(&rig, "1");
     rig.configure(|config| config.set("http", "stalled_after_ms", STALLED_AFTER).unset("log", "level"));
     let relay = rig.start_streaming();
@@ -147,6 +149,7 @@ fn restricted(label: &str) -> (Rig, KafkaUser<'static>) {
 #[ignore = "slow: starts its own broker"]
 fn revoked_acl_holds_delivery_until_it_is_restored() {
     let (mut rig, user) = restricted("forbidden");
+    rig.hold_at_closed_topics();
     let relay = start_ready(&mut rig);
     rig.insert("before", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);

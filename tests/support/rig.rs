@@ -257,6 +257,11 @@ impl Rig {
         self.configure(|config| config.set("dead_letter", "on_bad_row", r#""stop""#));
     }
 
+    /// Makes a missing or denied topic hold the stream.
+    pub(crate) fn hold_at_closed_topics(&mut self) {
+        self.configure(|config| config.set("dead_letter", "on_closed_route", "'hold'"));
+    }
+
     /// Stores the checkpoint and the dead letters in this test's own topics, so the relay uses Kafka transactions.
     pub(crate) fn keep_all_in_kafka(&mut self) {
         let (checkpoints, dlq_topic) = (format!("checkpoint-{}", self.database.name()), self.dlq_topic());

@@ -54,9 +54,9 @@ impl Prepared {
         let postgres = Postgres::builder().setting("track_commit_timestamp", &case.tracks_commits.to_string());
         let program = testbed.program(Contestant::Kafka);
         let mut shop = Ordinary::prepare_long_form(program, Mode::Wal, postgres, testbed.kafka.endpoint())?;
-        // The baseline needs the time column, and cannot defer rows.
+        // The baseline needs the time column.
         shop.configure(|config| {
-            let config = config.set("source", "on_slot_lost", "'fill'").unset("dead_letter", "on_closed_route");
+            let config = config.set("source", "on_slot_lost", "'fill'");
             config.outbox_key("time_column", "'created_at'")
         })?;
         call(&shop, &["remove", "--yes"])?;

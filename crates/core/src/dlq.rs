@@ -279,6 +279,8 @@ pub struct Parked {
     pub letters: u64,
     /// The [earliest](Place::earlier) place of those dead letters. A duplicate row from before it is not parked.
     pub first: Place,
+    /// Whether they may need an operator. Otherwise they are deferred or parked, and leave the DLQ by themselves.
+    pub has_failed: bool,
 }
 
 /// A summary of the open dead letters in a store. A session needs it before its first frame.

@@ -259,6 +259,18 @@ impl Router {
         self.parks_whole_keys() || uses_schema(&self.options) || own.ok().is_none_or(|own| *own == *topic)
     }
 
+    /// Returns the topic of the rows that are parked with this route, or `None` if it is unknown or they can have several.
+    pub(crate) fn parked_topic(&self, route: Option<&[u8]>) -> Option<Arc<str>> {
+        if uses_schema(&self.options) {
+            return None;
+        }
+        match self.routes.only_topic() {
+            Some(topic) => Some(Arc::clone(topic)),
+            None if self.parks_whole_keys() => None,
+            None => self.routes.topic(route?, &mut topic::TopicCache::default()).ok(),
+        }
+    }
+
     /// Unstable. Returns the text with which all topics start, which may be empty.
     #[doc(hidden)]
     #[must_use]

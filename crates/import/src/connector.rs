@@ -478,9 +478,6 @@ fn last_steps(draft: &mut Draft) {
     );
     for line in [
         "If nothing else reads the publication, narrow it: walpost init --alter-publication only-outboxes",
-        "To let a missing topic delay only its own events:",
-        "[dead_letter]",
-        "on_closed_route = \"defer\"",
         "When the application no longer deletes its rows, let walpost remove the published ones:",
         "[retention]",
         "older_than = \"7d\"",

@@ -113,7 +113,6 @@ list! {
     dlq::health: Wal, Health, [Check, Status, Relay], RepeatsOn(Sign::WaitingRows);
     delayed::deferred_rows: Wal, Health, [Check, Status, Relay], RepeatsOn(Sign::WaitingRows);
     gaps::skipped_rows: Wal, Health, [Check, Status, Wait, Relay], RepeatsOn(Sign::Gaps);
-    delayed::retired_outboxes: Wal, Setup, [Check, Status, Start];
     poll::setup: Poll, Setup, [Check, Status, AfterSetUp, Relay];
     poll::misconfigured_statuses: Poll, Setup, [BeforeSetUp];
     poll::statuses: Poll, Setup, [Check, Status, AfterSetUp, Wait, Relay],
@@ -154,7 +153,6 @@ list! {
     rows::event_times: Database, Setup, [Check, Status, Start];
     rows::shared_ids: Wal, Setup, [Check, Status, Start, AfterSetUp], WarnsFor(&[AfterSetUp]);
     rows::existing_rows: Database, Setup, [AfterSetUp], WarnsFor(&[AfterSetUp]);
-    rows::deferral_order: Wal, Advice, [Check];
     rows::updates: Wal, Setup, [Check, Status, Drain, Relay];
     rows::asynchronous_writers: Database, Advice, [Check, Start];
     rows::costs: Database, Advice, [Check];
@@ -188,7 +186,6 @@ mod tests {
             "rows::never_cleaned",
             "setup::functions_of_relay",
             "setup::failing_dumps",
-            "rows::deferral_order",
         ];
         for check in LIST.iter().filter(|check| check.users.contains(&Check)) {
             let is_expected = check.server() == Server::Postgres && !cannot_fail.contains(&check.name);

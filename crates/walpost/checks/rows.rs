@@ -265,23 +265,3 @@ pub(super) async fn never_cleaned(context: &Context) -> Checked {
     let notes = try_join_all(settings.outboxes().iter().take(MAX_TABLES).map(note)).await?;
     Ok(Vec::from_iter(notes.into_iter().flatten().next()))
 }
-
-/// The DLQ orders the rows of a key within each outbox. The tables of one pattern belong to different tenants.
-pub(super) async fn deferral_order(context: &Context) -> Checked {
-    let settings = &context.configured;
-    if !settings.dead_letter().defers {
-        return Ok(Vec::new());
-    }
-    let trial = context.trial().await;
-    let tables = Vec::from_iter(settings.outboxes().iter().map(|outbox| &outbox.table));
-    for (index, &first) in tables.iter().enumerate() {
-        if let Some(second) = tables[index + 1..].iter().find(|second| trial.share_a_topic([first, second])) {
-            let subject = format!("outboxes {first} and {second}");
-            let message = "they share a topic, and after it was closed, a row of one can overtake a deferred row of \
-                           the other that has the same key";
-            let hint = "if they share keys, set dead_letter.on_closed_route = \"hold\"";
-            return Ok(vec![Finding::warning(codes::DEFERRAL_REORDERS, subject, message, hint)]);
-        }
-    }
-    Ok(Vec::new())
-}

@@ -384,7 +384,7 @@ pub struct DeadLetter {
     store: DlqStoreKind,
     topic: String,
     policy: Policy,
-    /// Whether `on_closed_route` is `"defer"`, which the released policy cannot express.
+    /// Whether `on_closed_route` is `"defer"`, explicitly or by default.
     pub(crate) defers: bool,
     keep_ended: Duration,
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+use walpost_core::dlq::OnClosedRoute;
 use walpost_core::router::outbox::Outbox;
 
 use self::secrets::Hider;
@@ -132,6 +133,15 @@ impl Writer<'_> {
     fn derived_default(&self, path: &str, key: &str) -> Option<String> {
         if (path, key) == ("", "name") {
             return Some(self.settings.name().to_owned());
+        }
+        if (path, key) == ("dead_letter", "on_closed_route") {
+            let dead_letter = self.settings.dead_letter();
+            let value = match dead_letter.policy().on_closed_route {
+                OnClosedRoute::Hold if dead_letter.defers => "defer",
+                OnClosedRoute::Hold => "hold",
+                OnClosedRoute::DeadLetter => "dead_letter",
+            };
+            return Some(value.to_owned());
         }
         let router = &self.outbox.filter(|_| path == "outbox")?.router;
         let options = router.options();

@@ -352,6 +352,11 @@ pub fn notice(notice: &Notice) {
             log_finding!(&finding, %table);
             lasting::show(Finding { severity: Severity::Error, ..finding }, Lifetime::HOUR);
         }
+        Notice::Held(reason) => {
+            log_finding!(
+                &Finding::warning(codes::ROWS_HELD, "", "delivery has stopped at one event", "").because(reason)
+            );
+        }
         Notice::GroupOld(age, timeout) => {
             tracing::warn!(
                 code = "transaction_old",

@@ -24,9 +24,6 @@ config:
       # Recommended for a new outbox. The header then has each event's type.
       # layout: debezium
       # type_header: eventType
-  # Recommended, unless you use exactly-once delivery. Events then wait for a missing topic or a rollout.
-  # dead_letter:
-  #   on_closed_route: defer
   sink:
     type: kafka
     # kafka:

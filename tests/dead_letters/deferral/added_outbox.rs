@@ -8,6 +8,7 @@ use crate::support::rig::{LIMIT, eventually};
 
 const DEFERRED: &str = "[rows_deferred] … public.shipping";
 const SKIPPED: &str = "[outbox_rows_skipped] … public.shipping";
+const HELD: &str = "[rows_held] … [outbox_unlisted] … public.shipping";
 const CREATE_TABLE: &str = "CREATE TABLE shipping (LIKE outbox INCLUDING ALL)";
 
 impl Team {
@@ -84,28 +85,56 @@ fn file_can_gain_the_table_before_its_migration() {
     }
 }
 
-#[test]
-fn without_deferral_the_skipped_rows_are_reported_until_they_are_sent() {
-    let mut team = Team::prepare();
-    team.set("dead_letter", "on_closed_route", "'hold'");
+/// Adds an outbox under a relay that does not defer rows.
+fn assert_holds_at_an_added_outbox(mut team: Team) {
     team.0.start_instances().unwrap();
     team.0.create_topic("parcel").unwrap();
     let new = team.with_shipping();
     team.0.migrate(&new).unwrap();
-    team.await_health();
+    team.write("outbox", ROUTE, 1..=1, 1);
     team.write("shipping", "a", 1..=5, 2);
-    team.await_problem(SKIPPED);
-    team.call("wait").assert_said(4, &[SKIPPED]);
-    assert!(team.0.instances.iter().any(|instance| instance.log().says(SKIPPED)));
-    team.call("init --accept-gap shipping").assert_said(2, &["still skips"]);
+    team.write("outbox", ROUTE, 2..=2, 1);
+    eventually("the hold", || {
+        team.0.instances.iter().any(|instance| instance.get("/readyz", LIMIT).unwrap().body.says(HELD))
+    });
+    team.expect(ROUTE, 1);
+    team.await_problem("[outbox_unlisted]");
+    assert!(team.0.instances.iter().any(|instance| instance.log().says("[outbox_unlisted] … public.shipping")));
 
-    team.deploy(&new.set("dead_letter", "on_closed_route", "'defer'"));
-    team.write("shipping", "a", 6..=6, 100);
-    team.expect("parcel", 1);
-    let id = team.0.value("SELECT id FROM shipping WHERE payload = '1'").unwrap();
-    assert!(!team.call(&format!("explain --id {id}")).output.says(" published: "));
-    team.follow_hint("replay").assert_success();
+    team.deploy(&new);
+    team.write("shipping", "a", 6..=6, 2);
     team.expect("parcel", 6);
+    team.expect(ROUTE, 2);
+    team.await_health();
+}
+
+#[test]
+fn without_deferral_the_stream_waits_for_a_file_with_the_table() {
+    let mut team = Team::prepare();
+    team.set("dead_letter", "on_closed_route", "'hold'");
+    assert_holds_at_an_added_outbox(team);
+}
+
+#[test]
+#[ignore = "slow: extends without_deferral_the_stream_waits_for_a_file_with_the_table"]
+fn relay_without_a_dlq_waits_for_a_file_with_the_table() {
+    let mut team = Team::prepare();
+    team.set("dead_letter", "on_bad_row", "'stop'");
+    assert_holds_at_an_added_outbox(team);
+}
+
+#[test]
+#[ignore = "slow: waits for the relay to notice the retirement"]
+fn retiring_the_table_ends_the_hold() {
+    let mut team = Team::prepare();
+    team.set("dead_letter", "on_closed_route", "'hold'");
+    team.0.start_instances().unwrap();
+    team.0.migrate(&team.with_shipping()).unwrap();
+    team.write("shipping", "a", 1..=1, 1);
+    team.write("outbox", ROUTE, 1..=1, 1);
+    team.await_problem("[outbox_unlisted]");
+    team.call("init --retire shipping").assert_success();
+    team.expect(ROUTE, 1);
     team.await_health();
 }
 
@@ -165,7 +194,7 @@ fn backfill_goes_before_the_deferred_rows_even_if_its_topic_is_missing() {
 }
 
 #[test]
-#[ignore = "slow: extends without_deferral_the_skipped_rows_are_reported_until_they_are_sent"]
+#[ignore = "slow: extends rows_wait_for_a_file_with_their_table_also_after_a_rollback"]
 fn rows_from_before_the_publication_and_from_the_gap_of_a_fill_are_reported() {
     let mut team = Team::start();
     team.0.create_topic("parcel").unwrap();
@@ -213,7 +242,6 @@ fn only_retired_and_unrecorded_tables_are_skipped_without_a_report() {
 
     let new = team.with_shipping();
     team.0.configure(|_| new).unwrap();
-    assert!(team.call("status").output.says("[outbox_added_while_streaming] … retired"));
     team.call("init").assert_success();
     team.await_problem(SKIPPED);
 }

@@ -1,9 +1,7 @@
 //! Each key ends on its newest event, and a deferred row leaves little behind.
 
 use walpost_testkit::destinations::{Reply, Server as _, Webhook};
-use walpost_testkit::relay::Says as _;
 
-use super::Team;
 use super::webhook::{LATE, await_open, expect_late, open, write_late};
 use crate::support::rig::{LIMIT, eventually};
 use crate::support::shop::{Shop, TOPIC};
@@ -174,19 +172,4 @@ fn large_row_is_named_before_it_is_stored() {
     );
     let id = shop.rig.value("SELECT message_id FROM outbox");
     shop.catch_up().assert_said(0, &[&format!("[dlq_row_large] … {id} … public.outbox")]);
-}
-
-#[test]
-fn check_warns_about_two_outboxes_with_one_topic() {
-    let mut team = Team::prepare();
-    team.0
-        .sql(super::Role::Owner, "CREATE TABLE second (LIKE outbox INCLUDING ALL); GRANT ALL ON second TO PUBLIC")
-        .unwrap();
-    let topic = team.0.topic("{route}");
-    team.0.configure(|config| config.outbox("public.second", &[]).outbox_key("topic", &format!("{topic:?}"))).unwrap();
-    team.write("outbox", "order", 1..=1, 1);
-    team.write("second", "parcel", 1..=1, 1);
-    assert!(!team.call("check").output.says("[deferral_reorders]"));
-    team.write("second", "order", 2..=2, 1);
-    assert!(team.call("check").output.says("warning: [deferral_reorders] … public.outbox and public.second"));
 }

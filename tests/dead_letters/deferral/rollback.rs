@@ -49,7 +49,7 @@ fn rows_that_an_earlier_release_skips_are_reported() {
     let earlier = shop.rig.start_streaming();
     shop.rig.walpost.set_program(&*WALPOST);
     shop.rig.configure(|config| config.outbox("public.shipping", &[]));
-    shop.call("init --with-outbox").assert_said(0, &["[outbox_added_while_streaming]"]);
+    shop.call("init --with-outbox").assert_said(0, &["[outbox_rows_maybe_skipped] … earlier release"]);
     shop.write(1, "n");
     shop.call("wait").assert_success();
 

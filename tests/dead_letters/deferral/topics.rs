@@ -57,6 +57,28 @@ fn stream_is_held_at_the_byte_limit_until_the_held_row_can_go() {
 }
 
 #[test]
+fn deferral_is_the_default_unless_it_could_leak_or_reorder() {
+    let mut rig = Rig::with_tables("deferred_by_default", &["outbox"]);
+    let plain = rig.config.clone();
+    let redacting = plain.clone().outbox_key("redact", "[{ path = '$.email', action = 'mask' }]");
+    for (file, expected) in [
+        (plain.clone(), "defer"),
+        (plain.clone().outbox("public.second", &[]), "defer"),
+        (plain.clone().outbox("public.second", &[]).outbox_key("has_key", "false"), "hold"),
+        (redacting.clone(), "hold"),
+        (redacting.set("dead_letter", "on_closed_route", "'defer'"), "defer"),
+        (plain.clone().set("dead_letter", "keep", "'reference'"), "hold"),
+        (plain.clone().set("dead_letter", "store", "'kafka'"), "hold"),
+        (plain.clone().set("checkpoint", "store", "'kafka'"), "hold"),
+        (plain.clone().set("dead_letter", "on_bad_row", "'stop'"), "hold"),
+        (plain.set("retry", "route_max_attempts", "3"), "dead_letter"),
+    ] {
+        rig.configure(|_| file);
+        rig.call(&["config", "show"]).assert_said(0, &[&format!("on_closed_route = … {expected}")]);
+    }
+}
+
+#[test]
 fn settings_that_cannot_defer_are_refused() {
     let mut rig = Rig::with_tables("undeferred", &["outbox"]);
     rig.configure(|config| config.set("dead_letter", "on_closed_route", "'defer'"));

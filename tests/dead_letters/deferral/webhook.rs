@@ -13,8 +13,7 @@ pub(super) const LATE: &str = "outbox.event.late";
 
 pub(super) fn open() -> (Shop, Webhook) {
     let receiver = Webhook::start().unwrap();
-    let mut shop = Shop::open("wal", &receiver, receiver.port());
-    shop.set("dead_letter", "on_closed_route", "'defer'");
+    let shop = Shop::open("wal", &receiver, receiver.port());
     (shop, receiver)
 }
 

@@ -155,6 +155,7 @@ fn bad_row_with_a_null_key_parks_nothing() {
 fn missing_topic_holds_delivery_unless_configured_to_dead_letter() {
     for is_hold in [true, false] {
         let mut rig = four_outboxes("closed");
+        rig.hold_at_closed_topics();
         rig.configure(|config| config.set("stop", "timeout_ms", "1000"));
         if !is_hold {
             rig.configure(|config| config.set("dead_letter", "on_closed_route", r#""dead_letter""#));

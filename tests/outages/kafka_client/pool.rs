@@ -213,7 +213,8 @@ fn added_partitions_get_events_without_a_failed_record() {
 #[ignore = "slow: extends clean_stop_leaves_no_duplicate"]
 fn events_of_a_deleted_topic_wait_until_it_is_recreated() {
     let kafka = lock_brokers();
-    let rig = rig_on(&kafka, "pool_deleted");
+    let mut rig = rig_on(&kafka, "pool_deleted");
+    rig.hold_at_closed_topics();
     let relay = start_with_full_pool(&rig);
     rig.call(&["wait"]).assert_success();
     let topic = rig.topic("0.order");

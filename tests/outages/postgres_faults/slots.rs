@@ -101,8 +101,9 @@ fn exits_when_slot_is_dropped_recreated_or_advanced_and_fill_recovers() {
 fn warns_before_slot_is_invalidated_and_exits_afterwards() {
     // The server removes WAL only at the explicit `CHECKPOINT` below.
     let postgres = Postgres::builder().setting("max_slot_wal_keep_size", "32MB").start().unwrap();
-    let Watched { rig, relay } =
-        Watched::start(Rig::ready_on(postgres.endpoint(), shared_kafka(), "near", &["public.outbox"]));
+    let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "near", &["public.outbox"]);
+    rig.hold_at_closed_topics();
+    let Watched { rig, relay } = Watched::start(rig);
     // The topic does not exist, so the row is held and the slot cannot advance.
     rig.sql(
         "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'nowhere', \

@@ -33,7 +33,6 @@ impl Cluster {
             "config": {
                 "source": { "mode": format!("{mode:?}"), "url": shop.url(Role::Relay) },
                 "outbox": [{ "table": "public.outbox", "layout": "debezium", "topic": shop.topic("{route}") }],
-                "dead_letter": { "on_closed_route": "defer" },
                 "sink": { "kafka": { "bootstrap.servers": shop.kafka.bootstrap() } },
                 "log": { "format": "text" },
             },

@@ -43,7 +43,7 @@ fn samples() -> [(&'static str, String); 5] {
 fn all_files_give_the_readmes_record_on_a_new_database() {
     for (name, text) in samples() {
         assert!(!text.contains("compression"), "{name}");
-        assert!(text.contains(r#"on_closed_route = "defer""#), "{name}");
+        assert!(!text.contains("on_closed_route"), "{name}");
         assert!(text.contains(r#"layout = "debezium""#), "{name}");
         let shop = Ordinary::before_migration(&*WALPOST, Mode::Wal).unwrap();
         let of_server = ["url =", "password_file =", "sslmode =", "sslrootcert ="];

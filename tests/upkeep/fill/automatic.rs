@@ -16,6 +16,8 @@ use crate::support::telemetry::{value, wait_until_ready, wait_until_unready};
 
 fn fill_by_itself(rig: &mut Rig) {
     rig.configure(|config| config.set("source", "on_slot_lost", r#""fill""#));
+    // Several tests block the fill with a missing topic.
+    rig.hold_at_closed_topics();
 }
 
 fn fill_by_column(rig: &mut Rig) {

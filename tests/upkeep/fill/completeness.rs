@@ -42,6 +42,7 @@ fn fill_with_late_start_time_includes_backlog_of_slot() {
 fn waiting_fill_holds_no_snapshot_and_keeps_checkpoint_when_its_read_is_terminated() {
     let postgres = tracking().start().unwrap();
     let mut rig = stopped_on(&postgres, "cut_off");
+    rig.hold_at_closed_topics();
     rig.configure(|config| config.set("limits", "in_flight_records", "100"));
     drop_slot(&rig);
     // The first row waits for its topic, and more data follows than one batch holds.

@@ -276,10 +276,13 @@ fn a_start_without_init_records_an_empty_outbox_so_that_a_rollback_cannot_skip_i
     rig.catch_up();
     assert_eq!((arrivals(&rig, "second"), alarm(&rig)), (1, None));
 
+    let new_file = rig.config.clone();
     rig.configure(|_| old_file);
-    rig.sql("INSERT INTO billing (aggregateid) VALUES ('missed')");
+    rig.sql("INSERT INTO billing (aggregateid) VALUES ('kept')");
     rig.run_until_now();
-    assert_eq!(alarm(&rig), Some(ERROR));
+    rig.configure(|_| new_file);
+    call(&rig, "run --drain").assert_success();
+    assert_eq!((arrivals(&rig, "kept"), alarm(&rig)), (1, None));
 }
 
 #[test]

@@ -13,6 +13,9 @@ section! {
         "The row waits in the DLQ, and is sent automatically once its topic opens.";
     ROWS_DEFERRED = "rows_deferred" (Lasting):
         "Events are [deferred](dead-letters.md#closed-topics). Open their topic, or deploy the file with their outbox.";
+    SHARED_KEY_DEFERRED = "shared_key_deferred":
+        "The next event must follow deferred events of another outbox, which have the same key and topic. Fix the cause \
+         of `rows_deferred`.";
     DLQ_FLOOD_LIMIT = "dlq_flood_limit": "The DLQ has reached `dead_letter.flood_limit`. Replay or drop dead letters.",
         Advice::cause(Severity::Error, "The DLQ is full", "dead-letters-appear",
             "Replay or drop dead letters, or raise `dead_letter.flood_limit` or `dead_letter.parked_bytes` and \
@@ -89,9 +92,6 @@ section! {
         "The relay is about to store or send a very large row. If it then runs out of memory, raise its limit.";
     DLQ_ROWS_FILTERED = "dlq_rows_filtered" (Passing): "The relay dropped deferred rows that its filters now exclude.";
     DLQ_ENTRY_CLEARED = "dlq_entry_cleared": "A deferred row has been sent, so its entry no longer has the payload.";
-    DEFERRAL_REORDERS = "deferral_reorders":
-        "Two outboxes share a topic, and a deferred row of one does not delay the same key in the other. If they share \
-         keys, set `dead_letter.on_closed_route = \"hold\"`.";
     DLQ_ROUTING_CHANGED = "dlq_routing_changed" (Lasting):
         "Parked rows were stored with other routing, so new rows may overtake them. Restore it, or replay or drop \
          them.";

@@ -73,8 +73,6 @@ section! {
         "No configured publication includes the outbox. Run `walpost init`.";
     OUTBOX_ADDED_AFTER_SLOT = "outbox_added_after_slot" (Lasting):
         "The outbox joined the publication within the slot's retained WAL.";
-    OUTBOX_ADDED_WHILE_STREAMING = "outbox_added_while_streaming" (Lasting):
-        "An instance whose file lacks this outbox would skip its events. Follow the message.";
     OUTBOX_ROWS_SKIPPED = "outbox_rows_skipped" (Lasting):
         "Rows have missed the stream. [Send them, or accept the gap](outboxes.md#skipped-rows).";
     OUTBOX_ROWS_MAYBE_SKIPPED = "outbox_rows_maybe_skipped" (Lasting):
@@ -128,6 +126,10 @@ section! {
     OUTBOX_KEY_NOT_PUBLISHED = "outbox_key_not_published" (Lasting):
         "A column list omits part of the outbox's replica identity key.";
     OUTBOX_NOT_CONFIGURED = "outbox_not_configured": "A dead letter's table is no longer a configured outbox.";
+    OUTBOX_UNLISTED = "outbox_unlisted":
+        "The next event is in an outbox that the file of the active instance lacks. Deploy the file that lists it.",
+        Advice::reason(Severity::Error, "The file lacks an outbox", "delivery-is-held",
+            "Deploy the file that lists the outbox, which the relay's log names. All events wait until then.");
     OUTBOX_DESCRIBE_FAILED = "outbox_describe_failed" (Lasting):
         "The catalog query for an outbox's columns failed; the stream waits.",
         Advice::reason(Severity::Error, "An outbox's columns cannot be read", "events-are-late",

@@ -23,8 +23,6 @@ pub struct CatalogFacts {
     pub written_unlisted: BTreeSet<TableName>,
     /// Whether the relay has a checkpoint beside its slot. Without one, a recreated slot goes unnoticed.
     pub has_checkpoint_store: bool,
-    /// Whether the relay defers the rows of an outbox that its file lacks.
-    pub defers: bool,
 }
 
 /// A point in the server's history.

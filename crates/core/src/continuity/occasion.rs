@@ -63,7 +63,7 @@ pub enum Occasion<'a> {
         /// See `Inspection`.
         is_watched: bool,
     },
-    /// An instance or a fill skips rows, because its file lacks their table.
+    /// A fill skips rows, because its file lacks their table.
     Unlisted {
         /// The table.
         table: &'a TableName,

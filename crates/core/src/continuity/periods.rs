@@ -57,7 +57,7 @@ impl Planner<'_> {
     }
 
     pub(super) fn is_valid(&self, outbox: &OutboxFacts, period: &Period) -> bool {
-        let awaits_start = if self.is_covered_by_deferral(period) { None } else { period.awaits_start };
+        let awaits_start = if self.is_covered_by_record(period) { None } else { period.awaits_start };
         self.event.continues(awaits_start) && outbox.is_unchanged_in(period)
     }
 
@@ -68,10 +68,11 @@ impl Planner<'_> {
         known.contains(&period.setup)
     }
 
-    /// Returns whether an instance whose file lacks the outbox leaves its period intact.
-    fn is_covered_by_deferral(&self, period: &Period) -> bool {
+    /// Returns whether an instance whose file lacks the outbox leaves its period intact, because it defers or holds the
+    /// rows of a recorded table.
+    fn is_covered_by_record(&self, period: &Period) -> bool {
         let Some(record) = self.records.outbox(&period.table) else { return false };
-        self.catalog.defers && record.has_missed_no_row() && record.recorded_at <= period.since
+        record.has_missed_no_row() && record.recorded_at <= period.since
     }
 
     fn begin_period(&mut self, outbox: &OutboxFacts) {
@@ -112,8 +113,8 @@ impl Planner<'_> {
 
     pub(super) fn end_unlisted_periods(&mut self) {
         for period in self.records.periods.iter().flatten() {
-            let is_deferred = self.event.continues(None) && self.is_covered_by_deferral(period);
-            let is_followed = self.configured(&period.table).is_some() || is_deferred;
+            let is_kept = self.event.continues(None) && self.is_covered_by_record(period);
+            let is_followed = self.configured(&period.table).is_some() || is_kept;
             if !(is_followed && self.catalog.has_checkpoint_store) {
                 self.write(Write::EndPeriod(period.table.clone()));
             }

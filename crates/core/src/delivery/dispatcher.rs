@@ -6,7 +6,8 @@
 //! - It publishes the row.
 //! - It dead-letters the row, because the row is bad, its route is closed or its key is parked. This decision is final,
 //!   and parks the key for all later rows.
-//! - It *holds* the row, because dead-lettering it would exceed a DLQ limit.
+//! - It *holds* the row, because dead-lettering it would exceed a DLQ limit, or because it must follow the deferred
+//!   rows of another outbox.
 //! - It waits briefly, because the row's key is about to be unparked.
 //!
 //! A held or waiting row blocks all later rows. Only replays pass it, because they make room in the DLQ.
@@ -395,6 +396,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
             KeyStatus::Unparking { until, .. } => return Decision::Wait(until),
             status => status,
         };
+        if let Some(reason) = self.dlq.shared_topic_hold(ticket, *identity, row) {
+            return Decision::Hold(reason);
+        }
         let held = self.held.as_ref().filter(|held| held.ticket == ticket);
         let retry = held.and_then(|held| held.retry.as_ref());
         let rejection = retry.map(|(cause, _)| cause).or_else(|| self.bisection.rejection(*identity));

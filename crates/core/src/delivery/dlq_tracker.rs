@@ -34,6 +34,7 @@ mod open_entries;
 mod queue;
 mod replays;
 mod same_key;
+mod shared_topics;
 mod unparking;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,10 +9,13 @@
 //! Only the first row of a key is deferred. The later ones are parked, and follow it automatically.
 //!
 //! A row is also deferred if its table is *unlisted*: setup has recorded the table for the relay, but this instance's
-//! file lacks it. An instance that has the table *adopts* those rows before it streams.
+//! file lacks it. An instance that has the table *adopts* those rows before it streams. An instance that
+//! does not defer rows holds the stream at such a row.
 
 use std::collections::BTreeSet;
 
+use crate::diagnostics::failure::{Class, Failure};
+use crate::problem::hint::command;
 use crate::table::TableName;
 
 const PREFIX: &str = "[row_deferred] ";
@@ -59,6 +62,16 @@ pub fn reason(topic: &str, event_type: Option<&str>, cause: &str) -> String {
 
 pub(crate) fn unlisted_reason(table: &TableName) -> String {
     format!("{UNLISTED_PREFIX}{table}{SEPARATOR}the file of the active instance does not list it")
+}
+
+/// Returns why the stream is held at a row of an unlisted table.
+pub(crate) fn unlisted_hold(table: &TableName) -> Failure {
+    let reason = format!(
+        "[outbox_unlisted] the next event is in the outbox {table}, which the file of the active instance does \
+         not list; deploy a file that does, or to remove the outbox instead, see: {}",
+        command("man --read outboxes#removing-an-outbox")
+    );
+    Failure::new(Class::Route, reason)
 }
 
 /// Returns whether this is the reason of a deferred row.

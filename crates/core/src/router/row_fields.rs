@@ -41,6 +41,30 @@ impl RowFields {
         own == other || outbox().is_some_and(|outbox| outbox.router.keeps_order(own, other))
     }
 
+    /// Returns whether the rows of two outboxes with these routes may have one topic. The tables of one pattern belong
+    /// to different tenants, so their keys are unrelated.
+    ///
+    /// Only another file has the router of an unlisted table, which is therefore assumed to route like the other one.
+    pub(crate) fn may_share_topic(
+        &self,
+        table: &TableName,
+        route: Option<&[u8]>,
+        other_table: &TableName,
+        other_route: Option<&[u8]>,
+    ) -> bool {
+        let (one, other) =
+            match (outbox::of_table(&self.outboxes, table), outbox::of_table(&self.outboxes, other_table)) {
+                (Some(one), Some(other)) if one.table == other.table => return false,
+                (Some(one), Some(other)) => (one, other),
+                (Some(listed), None) | (None, Some(listed)) => (listed, listed),
+                (None, None) => return route == other_route,
+            };
+        match (one.router.parked_topic(route), other.router.parked_topic(other_route)) {
+            (Some(topic), Some(other_topic)) => topic == other_topic,
+            _ => true,
+        }
+    }
+
     /// Returns the key and route text, or `None` if the row has no key.
     pub(crate) fn key_texts(&self, row: &WalRow) -> Option<KeyTexts> {
         let (key, route) = row.key_texts()?;

@@ -44,7 +44,8 @@
 //! 7. Every COMMIT matches the preceding BEGIN.
 //! 8. No frame is accepted while an outbox awaits its description. So every row is read with its table's latest
 //!    `Relation` message and the description for that message.
-//!    Nor is one accepted while a row waits for its registered schema, or for a lookup of its table's current name.
+//!    Nor is one accepted while a row waits for its registered schema, or for a lookup of its table's current name,
+//!    or after a row of an unlisted table that cannot be deferred.
 //! 9. A dead-lettered row settles only after its dead letter is durable. In exactly-once mode, the dead letter and the
 //!    checkpoint after it become durable together. While a key has an open dead letter, no later row of that key is
 //!    published, unless the policy allows overtaking.
@@ -163,6 +164,7 @@ impl Session {
         let mut dlq = DlqTracker::new(settings.poison.clone(), inventory, backoff(2));
         dlq.fields = RowFields::new(&outboxes);
         dlq.table_names = options.dlq_table_names;
+        let defers = options.deferral.is_configured;
         dlq.deferral = options.deferral;
         let capacity = Window { records: settings.max_records, bytes: settings.max_bytes };
         let mut dispatcher = Dispatcher::new(ledger, dlq, backoff(0), capacity);
@@ -178,6 +180,7 @@ impl Session {
         dispatcher.set_isolates_keys(options.isolates_keys);
         let mut decoder = Decoder::new(outboxes, settings.poison.on_bad_row, &start);
         decoder.catalog.unlisted.tables = options.unlisted_tables;
+        decoder.defers_unlisted = defers;
         if options.follows_renames {
             decoder.catalog.follow_renames();
         }
@@ -201,8 +204,7 @@ impl Session {
     /// Returns whether the driver may call [`receive`](Self::receive). If not, the driver must keep the next frame.
     #[must_use]
     pub fn wants_frames(&self) -> bool {
-        let is_paused = self.decoder.is_awaiting_description() || self.decoder.schema_wait.is_some();
-        self.is_reading() && self.dispatcher.has_room() && !is_paused
+        self.is_reading() && self.dispatcher.has_room() && !self.decoder.is_paused()
     }
 
     /// Reads no further ahead than the [window](crate::port::Sink::window) that the sink asks for. The limits of the
@@ -545,10 +547,10 @@ impl Session {
         match &self.phase {
             Phase::Running => !self.has_reached_stop_at() || self.decoder.is_checking_divergence(),
             // A stop finishes the open source transaction, so that a restart publishes no duplicates. It also finishes
-            // the divergence check, so that the position can be confirmed. It does not wait for a schema registry.
+            // the divergence check, so that the position can be confirmed. It does not wait for a held row.
             Phase::Ending { cause: Cause::Stopped, .. } => {
                 let is_unfinished = self.decoder.is_in_transaction() || self.decoder.is_checking_divergence();
-                !self.is_source_lost && is_unfinished && self.decoder.schema_hold().is_none()
+                !self.is_source_lost && is_unfinished && self.decoder.hold().is_none()
             }
             Phase::Ending { .. } | Phase::Ended => false,
         }

@@ -416,7 +416,8 @@ impl Index {
         let parked = |(key, ids): (&Arc<ParkingKey>, &BTreeSet<i64>)| {
             let rows = ids.iter().filter_map(|id| self.ids.get(id));
             let first = rows.map(RowId::place).reduce(Place::earlier)?;
-            Some(Parked { key: ParkingKey::clone(key), letters: ids.len() as u64, first })
+            // The topic defers no rows, so each queue has begun with a failed one.
+            Some(Parked { key: ParkingKey::clone(key), letters: ids.len() as u64, first, has_failed: true })
         };
         Inventory {
             letters: self.open_count,

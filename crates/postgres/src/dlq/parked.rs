@@ -25,6 +25,8 @@ pub(super) struct KeyEntries {
     pub(super) entries: u64,
     /// A lower bound for the WAL positions of the entries.
     pub(super) first: Place,
+    /// Whether an entry is neither parked nor deferred.
+    pub(super) has_failed: bool,
 }
 
 /// Returns the parked keys.
@@ -34,9 +36,9 @@ pub(super) struct KeyEntries {
 pub(super) fn keys(all: Vec<KeyEntries>) -> Result<Vec<Parked>, Error> {
     let mut parked: BTreeMap<Option<Vec<u8>>, Parked> = BTreeMap::new();
     let mut damaged = Vec::new();
-    for KeyEntries { queue, key, first_kept, entries, first } in all {
+    for KeyEntries { queue, key, first_kept, entries, first, has_failed } in all {
         match key {
-            Ok(Some(key)) => drop(parked.insert(queue, Parked { key, letters: entries, first })),
+            Ok(Some(key)) => drop(parked.insert(queue, Parked { key, letters: entries, first, has_failed })),
             Ok(None) => {}
             Err(field) => damaged.push((queue, field, first_kept, entries, first)),
         }
@@ -78,7 +80,7 @@ mod tests {
         first_kept: Option<i64>,
         ordinal: u64,
     ) -> KeyEntries {
-        KeyEntries { queue: Some(vec![queue]), key, first_kept, entries: 2, first: place(ordinal) }
+        KeyEntries { queue: Some(vec![queue]), key, first_kept, entries: 2, first: place(ordinal), has_failed: true }
     }
 
     fn keys_of(all: Vec<KeyEntries>) -> Vec<(ParkingKey, u64, Place)> {

@@ -442,6 +442,7 @@ fn key_entries(row: &Row) -> Result<KeyEntries, Error> {
         first_kept: field(row, "first_kept_id")?,
         entries: count(row, "entries")?,
         first: row::place(row)?,
+        has_failed: field::<Option<bool>>(row, "has_failed")?.unwrap_or(true),
     })
 }
 

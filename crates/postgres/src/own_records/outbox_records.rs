@@ -29,7 +29,8 @@ const FORMAT_VERSION: i32 = 1;
 /// The format version of a gap's details. A gap with other details, or with none, is an error.
 const GAP_VERSION: i32 = 1;
 
-/// The member of an instance's profile that says whether it defers unlisted tables. An earlier release has none.
+/// The member of an instance's profile that says whether it keeps the rows of unlisted tables, in the DLQ or the slot.
+/// It is false for an earlier release that skips them and records the gap, and version 0.2.0 has none.
 pub const DEFERS: &str = "defers";
 
 const COMMIT_INTERVAL: Duration = Duration::from_millis(20);
@@ -248,7 +249,7 @@ IF added <> '{{}}' THEN
     ON CONFLICT (source) DO UPDATE SET observed = added || stored.observed;
 END IF;
 EXCEPTION WHEN insufficient_privilege THEN
-    RAISE WARNING '[outbox_added_while_streaming] cannot record the outboxes (%), so a relay whose file lacks one skips \
+    RAISE WARNING '[support_table_missing] cannot record the outboxes (%), so a relay whose file lacks one skips \
          its rows', SQLERRM",
         rows.join(",\n    "),
         quote_literal(relay)

@@ -120,7 +120,6 @@ pub(super) fn write(request: &Request<'_>, outbox: &Outbox<'_>, question: Option
     } else if request.with_backfill {
         backfill::write(&mut draft, outbox, question);
     }
-    dead_letter(&mut draft, request);
     retention(&mut draft);
     draft
 }
@@ -154,7 +153,6 @@ pub(super) fn starter(request: &Request<'_>, chosen: Option<NewLayout>) -> Draft
         NewLayout::Walpost if request.is_polling => poll::due_column(&mut draft, "due_at"),
         _ => {}
     }
-    dead_letter(&mut draft, request);
     retention(&mut draft);
     draft
 }
@@ -163,17 +161,6 @@ fn unique_id(draft: &mut Draft, request: &Request<'_>) {
     if request.deduplicates {
         draft.comment("No event ID is used twice, so the destination can recognize every duplicate.");
         draft.raw("id_is_unique = true");
-    }
-}
-
-fn dead_letter(draft: &mut Draft, request: &Request<'_>) {
-    if !request.is_polling {
-        draft.section(
-            "[dead_letter]",
-            "The events of a missing topic wait in the database, and the others flow. They keep their order only \
-             within each key. If consumers need the order across keys, use \"hold\".",
-        );
-        draft.key("on_closed_route", "defer");
     }
 }
 

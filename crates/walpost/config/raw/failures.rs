@@ -65,15 +65,18 @@ section! {
         /// - `stop`: stop the relay at the row. Choose it if no event may be skipped.
         on_bad_row: OnBadRow = OnBadRow::Park, "\"stop\"" | "\"park\"";
         /// What to do when a topic is missing, is denied by an ACL, or rejects the commit time as a record timestamp.
+        /// Defaults to `defer`. The default is `hold` if an outbox has redaction rules or no key, or with a setting that
+        /// excludes `defer`.
         ///
-        /// - `hold`: pause all delivery until the topic accepts records. In poll mode, only that topic's rows wait.
         /// - `defer`: keep the topic's rows in the DLQ table, and send them automatically once it accepts records.
         ///   `defer` keeps the order of each key, but different keys can overtake each other, even in one partition.
         ///   Use `hold` if consumers need that order. The rows of an added outbox that this file lacks wait there too.
         ///   Poll mode treats it as `hold`. It cannot be combined with the `kafka` store, `keep = "reference"`,
         ///   `on_bad_row = "stop"` or limits for closed topics under `[retry]`.
+        /// - `hold`: pause all delivery until the topic accepts records, and likewise at a row of an added outbox that
+        ///   this file lacks. In poll mode, only that topic's rows wait.
         /// - `dead_letter`: dead-letter the topic's rows like bad rows, which you must then replay.
-        on_closed_route: OnClosedRoute = OnClosedRoute::Hold, "\"dead_letter\"" | "\"hold\"";
+        on_closed_route: Option<OnClosedRoute> = None, "\"dead_letter\"" | "\"hold\"";
         /// How much of its row a dead letter stores.
         ///
         /// - `row`: the whole row.

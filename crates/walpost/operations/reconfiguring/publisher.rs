@@ -27,7 +27,7 @@ pub(crate) fn polled_source(table: &TableName) -> String {
 pub(super) fn current(settings: &Settings) -> Publisher {
     let mut profile = serde_json::json!(Profile::of(settings));
     if !settings.is_polling() {
-        profile[outbox_records::DEFERS] = settings.dead_letter().defers.into();
+        profile[outbox_records::DEFERS] = true.into();
     }
     Publisher {
         relay: settings.name().to_owned(),

@@ -352,9 +352,9 @@ impl Preparation {
         }
         if let Some(pid) = self.facts.slot.as_ref().and_then(|slot| slot.active_pid).filter(|_| !new.is_empty()) {
             let message = format!(
-                "[outbox_added_while_streaming] a relay is reading the slot \"{}\" (pid {pid}) and skips the rows of \
-                 {} unless its configuration lists them; restart it before the application writes there. With \
-                 dead_letter.on_closed_route = \"defer\", it would keep them",
+                "[outbox_rows_maybe_skipped] the relay that reads the slot \"{}\" (pid {pid}) skips the rows of {} unless \
+                 its file lists them, because it is an earlier release or the outboxes are not recorded; restart it \
+                 before the application writes there",
                 settings.slot(),
                 new.join(", ")
             );
@@ -362,7 +362,7 @@ impl Preparation {
         }
         if settings.reads(Input::Messages) && matches!(switch::active_instance(&self.sql, settings).await, Ok(Some(_)))
         {
-            let message = "[outbox_added_while_streaming] the running relay has another file, and skips the messages \
+            let message = "[outbox_rows_maybe_skipped] the running relay has another file, and skips the messages \
                            of a prefix that its file lacks; restart it before the application emits them";
             warnings.push(message.into());
         }

@@ -158,9 +158,7 @@ impl Supervisor {
     fn new_session(&self, start: Start, workers: &Workers, unlisted: &Unlisted<'_>) -> Session {
         let mut options = workers.complete(self.settings.session_options());
         options.awaits_stop = self.awaits_stop;
-        if self.settings.dead_letter().defers {
-            options.unlisted_tables.clone_from(&unlisted.tables);
-        }
+        options.unlisted_tables.clone_from(&unlisted.tables);
         let outboxes = self.settings.all_outboxes().clone();
         Session::with_options(self.session_settings.clone(), options, outboxes, start, self.clock.now())
     }

@@ -1,8 +1,8 @@
-//! Keeps the rows of an [unlisted](walpost_core::dlq::deferral) table from being skipped unnoticed.
+//! Keeps the rows of an [unlisted](walpost_core::dlq::deferral) table from being skipped.
 //!
 //! A connection has a fixed set of unlisted tables, and the relay reconnects when the records have changed. The server
-//! describes a table before its first row, so the stream pauses there to read the records. A relay that does not defer
-//! such a table records the first row that it skips, before a checkpoint can pass it.
+//! describes a table before its first row, so the stream pauses there to read the records. The session then defers the
+//! table's rows, or holds the stream at the first one.
 //!
 //! The relay also reconnects once an [awaited](added_outboxes::awaited) outbox is published, before it reads a row of it.
 
@@ -12,16 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::continuity::{Certainty, Change, Occasion};
 use walpost_core::dlq::deferral::UnlistedTable;
 use walpost_core::port::Source;
-use walpost_core::problem::lasting::log_finding;
 use walpost_core::protocol::frame::{Frame, StatusUpdate};
-use walpost_core::protocol::lsn::Lsn;
-use walpost_core::protocol::pgoutput::{Begin, Message, Relation};
-use walpost_core::router::outbox::covers;
+use walpost_core::protocol::pgoutput::{Message, Relation};
 use walpost_core::table::TableName;
-use walpost_core::time::Timestamp;
 use walpost_core::wal::session::Start;
 use walpost_postgres::client::error::Error;
 use walpost_postgres::client::sql;
@@ -29,7 +24,6 @@ use walpost_postgres::client::sql;
 use crate::config::Settings;
 use crate::hint::command;
 use crate::operations::reconfiguring::added_outboxes;
-use crate::operations::recovering::continuity::{self, report};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -41,18 +35,15 @@ pub(super) struct Unlisted<'a> {
     awaited: Vec<TableName>,
     /// The outboxes by OID. The WAL can have their former names.
     outboxes: BTreeMap<u32, TableName>,
-    /// The transactions before this position are already settled.
-    start: Lsn,
     has_changed: AtomicBool,
 }
 
-/// A stream that holds back frames until the records have been read or written for them.
+/// A stream that holds back frames until the records have been read for them.
 pub(super) struct Watched<'a, S> {
     pub(super) stream: S,
     pub(super) unlisted: &'a Unlisted<'a>,
-    transaction: Option<Begin>,
-    /// The relations whose next insert must be recorded as skipped.
-    skipping: BTreeMap<u32, TableName>,
+    /// The ID of the latest transaction.
+    transaction: Option<u32>,
     held: Vec<Frame>,
     /// The queries for the held frames. They are kept here to make reading cancel-safe.
     queries: Option<Queries<'a>>,
@@ -65,8 +56,6 @@ type Queries<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + 'a>>;
 struct Work {
     /// The transactions that have described a table which is not an outbox.
     describing: Vec<u32>,
-    /// The tables whose first row is skipped, with its commit time.
-    skipped: Vec<(TableName, Timestamp)>,
     /// An awaited table that the server has described.
     awaited: Option<TableName>,
 }
@@ -80,7 +69,7 @@ impl<'a> Unlisted<'a> {
         start: &Start,
     ) -> Self {
         let outboxes = start.relations.clone();
-        Self { sql, settings, tables, awaited, outboxes, start: start.position, has_changed: AtomicBool::new(false) }
+        Self { sql, settings, tables, awaited, outboxes, has_changed: AtomicBool::new(false) }
     }
 
     pub(super) fn has_changed(&self) -> bool {
@@ -88,14 +77,7 @@ impl<'a> Unlisted<'a> {
     }
 
     pub(super) fn watch<S>(&self, stream: S) -> Watched<'_, S> {
-        Watched {
-            stream,
-            unlisted: self,
-            transaction: None,
-            skipping: BTreeMap::new(),
-            held: Vec::new(),
-            queries: None,
-        }
+        Watched { stream, unlisted: self, transaction: None, held: Vec::new(), queries: None }
     }
 
     /// Completes when a table was retired, or was recorded after the server had described it.
@@ -130,51 +112,32 @@ impl<'a> Unlisted<'a> {
             );
             return Err(Error::Ended);
         }
-        for (table, since) in &work.skipped {
-            continuity::apply(self.sql, &self.settings, Occasion::Unlisted { table, since: *since }).await?;
-            // The relay's checks show it until it is resolved.
-            log_finding!(
-                &report::describe(table, Change::Unlisted, Certainty::Probable).also(report::unlisted_hint(table))
-            );
-        }
         Ok(())
     }
 }
 
 impl<S> Watched<'_, S> {
     fn scan(&mut self, data: &[u8], work: &mut Work) {
-        if self.skipping.is_empty() && !matches!(data.first(), Some(b'B' | b'R')) {
+        if !matches!(data.first(), Some(b'B' | b'R')) {
             return;
         }
         match &Message::parse(data) {
-            Ok(Message::Begin(begin)) => self.transaction = Some(*begin),
+            Ok(Message::Begin(begin)) => self.transaction = Some(begin.xid),
             Ok(Message::Relation(relation)) => self.on_relation(relation, work),
-            Ok(Message::Insert(insert)) => {
-                if let Some(begin) = self.transaction.filter(|begin| begin.final_lsn >= self.unlisted.start)
-                    && let Some(table) = self.skipping.remove(&insert.relation)
-                {
-                    work.skipped.push((table, begin.commit_time));
-                }
-            }
             // The session reports a damaged message.
             Ok(_) | Err(_) => {}
         }
     }
 
-    fn on_relation(&mut self, relation: &Relation<'_>, work: &mut Work) {
-        let Unlisted { settings, tables, awaited, outboxes, .. } = self.unlisted;
+    fn on_relation(&self, relation: &Relation<'_>, work: &mut Work) {
+        let Unlisted { settings, awaited, outboxes, .. } = self.unlisted;
         let name = TableName { schema: relation.namespace.to_owned(), table: relation.name.to_owned() };
         if awaited.contains(&name) {
-            work.awaited = Some(name.clone());
+            work.awaited = Some(name);
         } else if outboxes.contains_key(&relation.id) || added_outboxes::is_listed(settings, &name) {
             return;
         }
-        work.describing.extend(self.transaction.map(|begin| begin.xid));
-        if !settings.dead_letter().defers
-            && let Some(unlisted) = tables.iter().find(|unlisted| covers(&unlisted.table, &name))
-        {
-            self.skipping.insert(relation.id, unlisted.table.clone());
-        }
+        work.describing.extend(self.transaction);
     }
 }
 
@@ -195,7 +158,7 @@ impl<S: Source<Error = Error>> Source for Watched<'_, S> {
                 self.scan(&frame.data, &mut work);
             }
         }
-        if !work.describing.is_empty() || !work.skipped.is_empty() {
+        if !work.describing.is_empty() {
             self.held = into.split_off(before);
             self.queries = Some(Box::pin(self.unlisted.perform(work)));
         }

@@ -37,6 +37,8 @@ pub(super) struct KeyEntries {
     pub(super) first: Option<Place>,
     /// Whether an inventory discovered the key in the middle of the session.
     pub(super) is_late: bool,
+    /// Whether one of its dead letters has failed, as opposed to being deferred or parked.
+    pub(super) has_failed: bool,
     /// The number of its dead letters that are being replayed or dropped.
     pub(super) active_replays: u64,
     /// The number of its last dead letters that this session parked. They are replayed automatically after the rest.
@@ -53,6 +55,7 @@ impl KeyEntries {
             since: ticket,
             first: None,
             is_late: false,
+            has_failed: false,
             active_replays: 0,
             followers: 0,
             unparking_until: None,
@@ -77,9 +80,9 @@ impl OpenEntries {
     pub(super) fn of(inventory: Inventory, entries_of: impl Fn(&TableName, &KeyTexts, Place) -> KeyEntries) -> Self {
         let Inventory { letters: count, parked, roots, parked_bytes } = inventory;
         let mut keys: BTreeMap<TableName, BTreeMap<KeyTexts, KeyEntries>> = BTreeMap::new();
-        for Parked { key: ParkingKey { table, route, key }, letters: count, first } in parked {
+        for Parked { key: ParkingKey { table, route, key }, letters: count, first, has_failed } in parked {
             let texts = (key, route);
-            let entries = KeyEntries { count, ..entries_of(&table, &texts, first) };
+            let entries = KeyEntries { count, has_failed, ..entries_of(&table, &texts, first) };
             keys.entry(table).or_default().insert(texts, entries);
         }
         Self { keys, count, roots, parked_bytes }
@@ -96,6 +99,7 @@ impl OpenEntries {
             let entries = keys.entry((key.clone(), route.clone()));
             let entries = entries.or_insert(KeyEntries::since(ticket));
             entries.count += 1;
+            entries.has_failed |= footprint.is_root;
             entries.since = entries.since.min(ticket);
             entries.first = entries.first.map(|first| first.earlier(place));
         }
@@ -119,7 +123,10 @@ impl OpenEntries {
             self.roots += 1;
         }
         self.parked_bytes = self.parked_bytes.saturating_sub(footprint.parked_bytes);
-        self.cancel_unparking(footprint);
+        if let Some(entries) = footprint.key.as_ref().and_then(|key| self.key_entries_mut(key)) {
+            entries.has_failed = true;
+            entries.cancel_unparking();
+        }
     }
 
     pub(super) fn cancel_unparking(&mut self, footprint: &Footprint) {

@@ -70,7 +70,7 @@ impl DlqTracker {
         })
     }
 
-    fn former_names<'a>(&'a self, row: &'a WalRow) -> impl Iterator<Item = &'a TableName> {
+    pub(super) fn former_names<'a>(&'a self, row: &'a WalRow) -> impl Iterator<Item = &'a TableName> {
         let relation = row.head.relation_id();
         // Logical messages have no relation. A reference could not be read back under the former name.
         let can_follow = relation != 0 && self.policy.keep == Keep::Row;

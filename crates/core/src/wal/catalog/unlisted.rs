@@ -1,4 +1,4 @@
-//! Recognizes the relations of [unlisted](crate::dlq::deferral) tables, whose rows are deferred.
+//! Recognizes the relations of [unlisted](crate::dlq::deferral) tables, whose rows are deferred or hold the stream.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -106,7 +106,7 @@ impl Session {
     pub(super) fn watch_hold(&mut self, now: Moment) {
         let Self { sink_transaction: Some(transaction), dispatcher, feedback, decoder, .. } = self else { return };
         let is_open = !transaction.is_empty() && !feedback.is_saving();
-        let blocker = dispatcher.blocker().or(decoder.schema_hold());
+        let blocker = dispatcher.blocker().or(decoder.hold());
         // Between source transactions, a commit ends the Kafka transaction, so the hold blocks no consumer.
         if !is_open || dispatcher.ledger.is_between_transactions() {
             return transaction.release_hold();

@@ -61,6 +61,10 @@ pub(super) struct Decoder {
     deferred: Option<XLogData>,
     /// A frame that is applied again when its row's schema is available.
     pub(super) schema_wait: Option<Box<SchemaWait>>,
+    /// Whether the rows of an [unlisted](deferral) table go to the DLQ.
+    pub(super) defers_unlisted: bool,
+    /// Set at the first such row otherwise. The hold lasts for the session, whose unlisted tables do not change.
+    unlisted_hold: Option<Failure>,
     /// Enum labels that already caused a description. A label that was renamed since stays unknown.
     checked_labels: BTreeSet<(u32, Vec<u8>)>,
     lossy_values: LossyValues,
@@ -109,6 +113,8 @@ impl Decoder {
             has_reported_removal: false,
             deferred: None,
             schema_wait: None,
+            defers_unlisted: false,
+            unlisted_hold: None,
             checked_labels: BTreeSet::new(),
             lossy_values: LossyValues::new(),
             non_transactional: 0,
@@ -185,6 +191,11 @@ impl Decoder {
     /// Returns whether the stream is paused for the description of an outbox, or for a table's current name.
     pub(super) fn is_awaiting_description(&self) -> bool {
         self.catalog.is_awaiting() || self.catalog.is_awaiting_name()
+    }
+
+    /// Returns whether the next frame must wait, for a description or because the last row is not applied yet.
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_awaiting_description() || self.schema_wait.is_some() || self.unlisted_hold.is_some()
     }
 
     /// Returns whether a description must be requested. Returns `true` only once for each request.
@@ -346,8 +357,9 @@ impl Decoder {
             return Ok(None);
         }
         let item = self.item_of(insert, frame);
-        // A row that waits for its schema is applied again, and must get the same ordinal then.
+        // A row that waits for its schema or is held is applied again, and must get the same ordinal then.
         if item.is_ok()
+            && self.unlisted_hold.is_none()
             && self.schema_wait.is_none()
             && let Some(open) = &mut self.open
         {
@@ -388,6 +400,11 @@ impl Decoder {
                 self.counters.other_inserts += 1;
                 return Ok(None);
             };
+            if !self.defers_unlisted {
+                let hold = self.unlisted_hold.insert(deferral::unlisted_hold(&head.table));
+                self.notices.push_back(Notice::Held(hold.reason.clone()));
+                return Ok(None);
+            }
             self.counters.events += 1;
             let made = Err(RowError::new(deferral::unlisted_reason(&head.table)));
             let row = WalRow { head, commit_time: open.commit_time, insert: frame.data.clone() };
@@ -473,8 +490,11 @@ impl Decoder {
         None
     }
 
-    /// Returns why the stream is held at a row that has no schema, if it is.
-    pub(super) fn schema_hold(&self) -> Option<&Failure> {
+    /// Returns why the stream is held at a row, which has no schema or is of an unlisted table.
+    pub(super) fn hold(&self) -> Option<&Failure> {
+        if self.unlisted_hold.is_some() {
+            return self.unlisted_hold.as_ref();
+        }
         self.schema_wait.as_ref()?.wait.as_ref()?.hold()
     }
 

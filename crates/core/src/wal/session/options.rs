@@ -24,7 +24,7 @@ pub struct Options {
     pub dlq_table_names: TableNames,
     /// What the DLQ store has found with its inventory.
     pub deferral: Deferral,
-    /// The tables whose rows are deferred instead of skipped.
+    /// The tables whose rows must not be skipped. A session that does not defer rows holds the stream at the first one.
     pub unlisted_tables: Vec<UnlistedTable>,
     /// An inventory of at most this many dead letters is cheap. For a larger DLQ, the session first asks only about
     /// the keys that appear to be empty.

@@ -103,6 +103,8 @@ pub enum Notice {
     Removed(TableName),
     /// This outbox's table was renamed, and its new name is not a configured outbox.
     Renamed(TableName),
+    /// The stream is held for the rest of the session, for this reason.
+    Held(String),
     /// The open Kafka transaction has used half of its timeout. The fields are its age and the timeout.
     GroupOld(Duration, Duration),
     /// The server sent a message type that is not in protocol version 1. Reported once for each connection.

@@ -86,11 +86,8 @@ impl Session {
         self.decoder.schema_wait.as_ref()?.retry_at()
     }
 
-    /// Returns why the stream or the replays are held for a schema, if they are.
-    pub(super) fn schema_hold(&self) -> Option<&Failure> {
-        if let Some(failure) = self.decoder.schema_hold() {
-            return Some(failure);
-        }
+    /// Returns why the replays are held for a schema, if they are.
+    pub(super) fn replay_hold(&self) -> Option<&Failure> {
         if self.dispatcher.dlq.unrouted.is_empty() {
             return None;
         }

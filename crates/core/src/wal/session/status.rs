@@ -193,7 +193,7 @@ impl Session {
     /// Returns why delivery is stalled, if it is.
     #[must_use]
     pub fn stall_reason(&self) -> Option<&Failure> {
-        self.dispatcher.stall_reason().or(self.schema_hold())
+        self.dispatcher.stall_reason().or(self.decoder.hold()).or(self.replay_hold())
     }
 
     /// Returns the state of the circuit breaker, apart from outages that have not failed a record yet.

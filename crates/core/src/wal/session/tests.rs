@@ -284,7 +284,7 @@ fn start_with_dead_letter() -> Start {
         commit_time: Timestamp::from_postgres_micros(0),
         is_filled: false,
     };
-    let parked = vec![Parked { key: parking_key(), letters: 1, first }];
+    let parked = vec![Parked { key: parking_key(), letters: 1, first, has_failed: true }];
     Start { inventory: Inventory { letters: 1, parked, roots: 1, parked_bytes: 0 }, ..start() }
 }
 

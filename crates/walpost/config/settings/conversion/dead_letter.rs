@@ -53,33 +53,27 @@ impl Conversion<'_> {
             .filter(|_| parked_bytes > 0)
     }
 
-    /// Returns whether rows are deferred, and rejects the settings with which they could not be.
+    /// Returns whether rows are deferred, and rejects an explicit `"defer"` if they could not be.
     fn defers(&mut self, file: &raw::File) -> bool {
-        let section = &file.dead_letter;
-        if section.on_closed_route.value != raw::OnClosedRoute::Defer || file.source.mode.value == raw::poll::Mode::Poll
-        {
+        let setting = &file.dead_letter.on_closed_route;
+        if file.source.mode.value == raw::poll::Mode::Poll {
             return false;
         }
-        let conflict = if store_choice(file) == DlqStoreChoice::Kafka {
-            "needs the DLQ table, but the store of the dead letters or of the checkpoint is \"kafka\""
-        } else if section.keep.value == raw::Keep::Reference {
-            "stores whole rows, but dead_letter.keep is \"reference\""
-        } else if section.on_bad_row.value == raw::OnBadRow::Stop {
-            "can turn a bad row into a dead letter, but dead_letter.on_bad_row is \"stop\""
-        } else if has_route_limit(&file.retry) {
-            "retries forever, but [retry] has a limit for closed topics"
-        } else {
-            return true;
-        };
-        let reason = format!("[config_conflict] \"defer\" {conflict}; remove one of the two settings");
-        self.error(&section.on_closed_route, reason);
-        false
+        match (setting.value, conflict_with_deferral(file)) {
+            (None, None) => is_deferral_harmless(file),
+            (Some(raw::OnClosedRoute::Defer), None) => true,
+            (Some(raw::OnClosedRoute::Defer), Some(conflict)) => {
+                self.error(setting, format!("[config_conflict] \"defer\" {conflict}; remove one of the two settings"));
+                false
+            }
+            (None, Some(_)) | (Some(raw::OnClosedRoute::Hold | raw::OnClosedRoute::DeadLetter), _) => false,
+        }
     }
 
     pub(super) fn retry_limits(&mut self, file: &raw::File) -> RetryLimits {
         let section = &file.retry;
         let policy = &file.dead_letter.on_closed_route;
-        if has_route_limit(section) && policy.is_set() && policy.value == raw::OnClosedRoute::Hold {
+        if has_route_limit(section) && policy.value == Some(raw::OnClosedRoute::Hold) {
             let reason =
                 "[config_conflict] \"hold\" retries forever, but [retry] has a limit for closed topics; remove one";
             self.error(policy, reason);
@@ -170,10 +164,34 @@ fn uses_dlq(file: &raw::File) -> bool {
 }
 
 fn on_closed_route(file: &raw::File) -> OnClosedRoute {
-    match file.dead_letter.on_closed_route.value {
-        raw::OnClosedRoute::Hold | raw::OnClosedRoute::Defer if !has_route_limit(&file.retry) => OnClosedRoute::Hold,
-        _ => OnClosedRoute::DeadLetter,
+    if file.dead_letter.on_closed_route.value == Some(raw::OnClosedRoute::DeadLetter) || has_route_limit(&file.retry) {
+        OnClosedRoute::DeadLetter
+    } else {
+        OnClosedRoute::Hold
     }
+}
+
+/// Returns why another setting excludes `"defer"`, if one does.
+fn conflict_with_deferral(file: &raw::File) -> Option<&'static str> {
+    let section = &file.dead_letter;
+    if store_choice(file) == DlqStoreChoice::Kafka {
+        Some("needs the DLQ table, but the store of the dead letters or of the checkpoint is \"kafka\"")
+    } else if section.keep.value == raw::Keep::Reference {
+        Some("stores whole rows, but dead_letter.keep is \"reference\"")
+    } else if section.on_bad_row.value == raw::OnBadRow::Stop {
+        Some("can turn a bad row into a dead letter, but dead_letter.on_bad_row is \"stop\"")
+    } else if has_route_limit(&file.retry) {
+        Some("retries forever, but [retry] has a limit for closed topics")
+    } else {
+        None
+    }
+}
+
+/// Deferral copies whole rows into the DLQ table, with the values that redaction would remove. It also keeps only the
+/// order of each key, so rows without a key would keep none.
+fn is_deferral_harmless(file: &raw::File) -> bool {
+    let has_redaction = file.steps.iter().any(|steps| !steps.redact.is_empty());
+    !has_redaction && file.outboxes.iter().all(|outbox| outbox.has_key.value)
 }
 
 fn has_route_limit(retry: &raw::Retry) -> bool {

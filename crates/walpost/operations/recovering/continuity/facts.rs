@@ -42,7 +42,6 @@ impl Continuity<'_> {
             read_at: moment(sql).await?,
             publications: settings.source().publications().to_vec(),
             has_checkpoint_store: settings.checkpoint().is_beside_the_slot(),
-            defers: settings.dead_letter().defers,
             ..CatalogFacts::default()
         };
         for record in records.outboxes.iter().filter(|record| record.ignored_since.is_some() && record.is_unlisted) {

@@ -182,7 +182,7 @@ fn choices(open: &OpenGap, circumstances: &Circumstances) -> Hint {
 }
 
 /// Returns the next steps for the gap of a table that a file lacks.
-pub(crate) fn unlisted_hint(table: &TableName) -> Hint {
+fn unlisted_hint(table: &TableName) -> Hint {
     let name = quoted(&table.to_string());
     let retire = Hint::new("to give the table up, run: ").walpost(format!("init --retire {name}"));
     replay("deploy a file that lists the table. Then, to send the rows", table).also(retire)

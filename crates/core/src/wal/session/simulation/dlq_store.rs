@@ -113,9 +113,10 @@ impl DlqStore {
         for Entry { dead_letter, .. } in self.open() {
             if let Some(key) = dead_letter.parking_key.clone() {
                 let place = Place::of(dead_letter.identity, dead_letter.commit_time);
-                let new = || Parked { key: key.clone(), letters: 0, first: place };
+                let new = || Parked { key: key.clone(), letters: 0, first: place, has_failed: false };
                 let parked = parked.entry(key.clone()).or_insert_with(new);
                 parked.letters += 1;
+                parked.has_failed |= dead_letter.cause.is_root();
                 parked.first = parked.first.earlier(place);
             }
         }
