@@ -100,7 +100,7 @@ fn graph_of_operations() -> Graph {
 #[test]
 fn the_operations_have_no_import_cycle_and_rows_needs_none_of_them() {
     let graph = graph_of_operations();
-    assert!(graph["switch"].contains("removals") && graph["lost_slot"].contains("rows"), "{graph:?}");
+    assert!(graph["switch"].contains("publisher") && graph["lost_slot"].contains("rows"), "{graph:?}");
     assert!(graph["setup"].contains("backfill"), "{graph:?}");
     assert_eq!(graph["error"], BTreeSet::new());
     assert_eq!(Vec::from_iter(&graph["rows"]), ["error"]);

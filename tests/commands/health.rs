@@ -6,7 +6,6 @@ mod drain;
 mod findings;
 mod hazards;
 mod lasting;
-mod removed_rows;
 mod report;
 mod status;
 mod story;

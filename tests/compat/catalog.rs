@@ -59,7 +59,12 @@ impl Setup {
             save(&file, Vec::from_iter(catalog.clone()).join("\n") + "\n");
             for path in fixture_paths(&file) {
                 let text = fs::read_to_string(&path).unwrap();
-                let released: BTreeSet<String> = text.lines().flat_map(|line| corrected(line, self.role)).collect();
+                let mut released: BTreeSet<String> = text.lines().flat_map(|line| corrected(line, self.role)).collect();
+                let mut catalog = catalog.clone();
+                if text.contains("walpost.lease") && !text.contains("keep_unsent") {
+                    released.retain(|line| !is_about_triggers(line));
+                    catalog.retain(|line| !is_about_triggers(line));
+                }
                 let missing = &released - &catalog;
                 let added = &catalog - &released;
                 assert!(catalog == released, "{}\nmissing: {missing:#?}\nadded: {added:#?}", path.display());
@@ -81,6 +86,18 @@ fn corrected(line: &str, creator: &str) -> Vec<String> {
         _ => return vec![line.to_owned()],
     };
     vec![format!("{object}: owner {creator}"), format!("{object}: grant {privileges} to {owner}")]
+}
+
+/// Up to version 0.7.0, only a new polled table had triggers, and they only recorded its removed rows. The owner of an
+/// existing one now needs to see whether a poller has started.
+fn is_about_triggers(line: &str) -> bool {
+    let functions = ["walpost.record_removed_rows", "walpost.keep_order_", "walpost.keep_unsent_"];
+    let others = [
+        "table public.outbox: TRIGGER DEFERRABLE INITIALLY DEFERRED",
+        "schema walpost: grant USAGE to orders",
+        "column walpost.publisher.source: grant SELECT to orders",
+    ];
+    functions.iter().any(|name| line.contains(name)) || others.contains(&line)
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn record() -> Vec<String> {
     let rig = empty_rig();
     rig.call(&["init", "--with-outbox", "--with-enqueue"]).assert_success();
     assert_eq!(["a", "a", "é"].map(|aggregate| next_number(&rig, aggregate)), ["1", "2", "1"]);
-    rig.sql("DELETE FROM outbox");
+    rig.sql("SET walpost.delete_unsent = on; DELETE FROM outbox");
     dump(&rig, &[])
 }
 

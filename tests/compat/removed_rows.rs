@@ -1,6 +1,7 @@
 //! A release's records of unsent rows that were removed are still reported, and so is what its triggers record later.
 
 use serde::{Deserialize, Serialize};
+use walpost_testkit::relay::Says as _;
 
 use super::polling::empty_rig;
 use super::{dump, fixtures, save_json};
@@ -13,13 +14,15 @@ struct Fixture {
     database: Vec<String>,
 }
 
-/// Deletes three of five unsent rows.
+/// Removes three unsent rows, and leaves two.
 fn record() -> Fixture {
     let rig = empty_rig();
     rig.call(&["init", "--with-outbox"]).assert_success();
     rig.call(&["run", "--drain"]).assert_success();
-    rig.sql("SELECT walpost.enqueue('order', 'a', 'Changed', to_jsonb(n)) FROM generate_series(1, 5) AS n");
-    rig.sql("DELETE FROM outbox WHERE id <= 3");
+    let write = |rows| format!("SELECT walpost.enqueue('order', 'a', 'E', '1') FROM generate_series(1, {rows})");
+    rig.sql(&write(3));
+    rig.sql("TRUNCATE outbox");
+    rig.sql(&write(2));
     Fixture { database: dump(&rig, &[]) }
 }
 
@@ -34,6 +37,26 @@ fn assert_removals_are_reported(fixture: &Fixture) {
 #[test]
 fn released_records_of_removed_rows_fail_status() {
     fixtures(FILE).iter().for_each(assert_removals_are_reported);
+}
+
+#[test]
+fn init_or_a_new_migration_replaces_the_released_triggers() {
+    for fixture in fixtures::<Fixture>(FILE) {
+        for command in [&["init"][..], &["config", "sql", "--with-outbox"]] {
+            let rig = empty_rig();
+            rig.sql(&fixture.database.join("\n"));
+            let ended = rig.call(command);
+            ended.assert_success();
+            if command[0] == "config" {
+                rig.sql(&format!("BEGIN;\n{}\nCOMMIT", ended.output));
+            }
+            let checked = rig.call(&["check"]).output;
+            assert!(checked.says("[poll_rows_deleted] … (3)") && !checked.says("[poll_triggers_omitted]"), "{checked}");
+            let refusal = rig.database.psql("DELETE FROM outbox").unwrap_err().to_string();
+            assert!(refusal.contains("[poll_delete_refused]"), "{refusal}");
+            assert_eq!(rig.value("SELECT to_regproc('walpost.record_removed_rows') IS NULL"), "t");
+        }
+    }
 }
 
 #[test]

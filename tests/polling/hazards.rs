@@ -13,7 +13,8 @@ fn unlogged_table_is_reported() {
 
 #[test]
 fn cascade_into_the_outbox_is_reported_and_stops_a_prune() {
-    let rig = Polling::ready("poll_cascade");
+    let mut rig = Polling::ready("poll_cascade");
+    rig.set("poll", "unsent_deletes", "'allow'");
     rig.write(1, 2, 1);
     rig.sql(
         "CREATE TABLE note (event bigint REFERENCES outbox ON DELETE CASCADE); \

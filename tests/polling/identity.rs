@@ -28,7 +28,7 @@ fn start_until_mark(rig: &Polling) -> Relay {
 fn row_that_took_the_id_of_a_published_one_is_published() {
     let recreate = "ALTER TABLE outbox RENAME TO former; CREATE TABLE outbox (LIKE former INCLUDING ALL)";
     for (label, setting, change) in [
-        ("poll_id_delete", ("after_publish", r#""mark""#), "DELETE FROM outbox"),
+        ("poll_id_delete", ("after_publish", r#""mark""#), "SET walpost.delete_unsent = on; DELETE FROM outbox"),
         ("poll_id_truncate", ("after_publish", r#""delete""#), "TRUNCATE outbox RESTART IDENTITY"),
         ("poll_id_recreate", ("after_publish", r#""mark""#), recreate),
     ] {

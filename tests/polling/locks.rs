@@ -58,6 +58,8 @@ fn rewrite_is_announced_and_null_ids_leave_no_constraint() {
     rig.call(&["init"]).assert_said(4, &["contains NULL", "[poll.columns]"]);
     rig.sql(INSERT);
     rig.set("poll.columns", "id", r#""position""#);
+    assert!(!rig.call(&["init", "--dry-run"]).output.contains("rewrites the table"));
+    rig.sql("ALTER TABLE outbox DROP message_id");
     rig.call(&["init", "--dry-run"]).assert_said(0, &["rewrites the table"]);
     rig.call(&["init"]).assert_said(0, &["rewrites the table"]);
 }

@@ -1,6 +1,7 @@
 //! Poll mode against real servers.
 
 mod commands;
+mod commit_order;
 mod enqueue;
 mod erase;
 mod hazards;
@@ -19,3 +20,4 @@ mod states;
 mod switching;
 mod tables;
 mod triggers;
+mod unsent_deletes;

@@ -1,10 +1,11 @@
-//! `init` gives the rows of an existing table their IDs in one rewrite, and in the order of their times.
+//! `init` gives the rows of an existing table their IDs without a rewrite, and in the order of their times.
 
 use walpost_testkit::relay::{Says as _, toml_string};
-use walpost_testkit::servers::{Postgres, shared_kafka, shared_postgres};
+use walpost_testkit::servers::{PgBouncer, shared_kafka, shared_postgres};
 
 use crate::support::events::{call, stop};
 use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, while_locked};
 
 const COLUMNS: &str = "message_id uuid DEFAULT gen_random_uuid(), aggregate_type text DEFAULT 'order', \
     aggregate_id text DEFAULT 'k', event_type text, payload text, headers jsonb, \
@@ -45,17 +46,19 @@ fn assert_numbered_by_time(rig: &Polling) {
     rig.sql("INSERT INTO outbox (payload) VALUES ('after init')");
     assert_eq!(rig.value(MISPLACED), "0");
     assert_eq!(rig.value("SELECT count(DISTINCT id) = count(*) FROM outbox"), "t");
-    let scratch = "SELECT count(*) FROM pg_class WHERE relname ~ '_walpost_(early|late)'";
-    assert_eq!(rig.value(scratch), "0");
+    assert_eq!(rig.value("SELECT min(id) > 0 FROM outbox"), "t");
 }
 
 #[test]
-fn rows_are_numbered_by_time_and_the_size_is_printed_first() {
+fn rows_are_numbered_by_time_without_a_rewrite() {
     for is_partitioned in [false, true] {
         let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "numbering", &[]);
         create_table(&rig, is_partitioned);
         insert_shuffled(&rig, 3000);
-        rig.sql("DELETE FROM outbox WHERE payload < '2'; UPDATE outbox SET event_type = 'Moved' WHERE payload > 'c'");
+        rig.sql("UPDATE outbox SET event_type = 'Moved' WHERE payload > 'c'");
+        let files = "SELECT array_agg(relfilenode ORDER BY oid) FROM pg_class
+                     WHERE relnamespace = 'public'::regnamespace AND relkind = 'r'";
+        let before = rig.value(files);
         let size = "The table public.outbox takes … with its indexes";
         call(&rig, "init --dry-run").assert_said(0, &[size]);
         let ended = call(&rig, "init");
@@ -63,30 +66,70 @@ fn rows_are_numbered_by_time_and_the_size_is_printed_first() {
         assert!(!format!("{}{}", ended.output, ended.log).says("[poll_id_order]"), "{ended:?}");
         assert!(ended.output.find("with its indexes") < ended.output.find("numbers the rows"), "{}", ended.output);
         assert_numbered_by_time(&rig);
+        assert_eq!(rig.value(files), before);
         assert!(!call(&rig, "init").output.says(size));
     }
 }
 
 #[test]
-fn writes_between_the_sort_and_the_lock_are_not_blocked_and_get_their_place() {
-    const WRITES: &str = "SET lock_timeout = '2s';
-        INSERT INTO outbox (payload) VALUES ('new');
-        INSERT INTO outbox (payload, occurred_at) VALUES ('backdated', '2020-01-02 12:00:30');
-        UPDATE outbox SET event_type = 'Moved' WHERE payload > 'e' AND occurred_at > '2020-01-03';
-        DELETE FROM outbox WHERE payload < '1'";
-    for is_partitioned in [false, true] {
-        let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "numbering_writes", &[]);
+fn writers_go_on_beside_the_numbering_and_an_interrupted_one_resumes() {
+    let pooler = PgBouncer::start(shared_postgres()).unwrap();
+    for (is_partitioned, key) in [(false, "; ALTER TABLE outbox ADD PRIMARY KEY (message_id)"), (true, "")] {
+        let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "numbering_writes", &[]);
         create_table(&rig, is_partitioned);
         insert_shuffled(&rig, 3000);
-        let file = rig.walpost.folder().join("writes.sql");
-        std::fs::write(&file, WRITES).unwrap();
-        let script = call(&rig, "init --dry-run").output;
-        let (sort, rest) = script.split_once("END $$;\n").unwrap();
-        assert!(sort.contains("CREATE UNLOGGED TABLE") && !sort.contains("ACCESS EXCLUSIVE"), "{sort}");
-        let other_session = format!("\\! psql --no-psqlrc --quiet --file={} {}", file.display(), rig.database.url());
-        rig.sql(&format!("{sort}END $$;\n{other_session}\n{rest}"));
-        assert_eq!(rig.value("SELECT count(*) FROM outbox WHERE payload IN ('new', 'backdated')"), "2");
+        let name = rig.database.name().to_owned();
+        // The second batch waits for an advisory lock.
+        rig.sql(&format!(
+            "ALTER DATABASE {name} SET default_transaction_isolation = 'repeatable read';
+             CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
+                 AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(1) WHERE to_jsonb(NEW) -> ''id'' = ''1500''; RETURN NEW; END';
+             CREATE TRIGGER pause BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION pause(){key}"
+        ));
+        rig.set("source", "url", &toml_string(&pooler.endpoint().url(&name)));
+        let numbering = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
+                         AND state = 'active' AND starts_with(query, '/* walpost setup */ DO')";
+        while_locked(&rig.database, "SELECT pg_advisory_xact_lock(1)", || {
+            let init = rig.walpost.begin(&["init"]).unwrap();
+            rig.wait_for_count("(to_jsonb(outbox) ->> 'id')::int > 0", 999);
+            rig.sql("SET lock_timeout = '2s'; INSERT INTO outbox (payload) VALUES ('new')");
+            rig.sql("SET default_transaction_isolation = 'read committed'; UPDATE outbox SET event_type = 'Moved' WHERE id = 0");
+            rig.sql(&format!("SELECT pg_cancel_backend(pid) {numbering}"));
+            assert_ne!(init.wait(LIMIT).unwrap().code(), Some(0));
+        });
+        call(&rig, "run --drain").assert_said(4, &["[poll_not_set_up]"]);
+        rig.init();
         assert_numbered_by_time(&rig);
+    }
+}
+
+#[test]
+fn a_plain_sequence_numbers_the_rows_and_a_pooled_one_does_not() {
+    for (options, expected) in [("", "1 2 3"), ("(INCREMENT 50)", "3 2 1")] {
+        let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "numbering_serial", &[]);
+        rig.sql(&format!(
+            "CREATE TABLE outbox (position bigint GENERATED BY DEFAULT AS IDENTITY {options} PRIMARY KEY, {COLUMNS});
+             INSERT INTO outbox (payload, occurred_at) SELECT n, now() - n * interval '1 s' FROM generate_series(1, 3) AS n"
+        ));
+        rig.init();
+        assert_eq!(rig.value("SELECT string_agg(payload, ' ' ORDER BY id) FROM outbox"), expected);
+    }
+}
+
+#[test]
+fn debeziums_layout_takes_walpost_id_unless_its_id_is_an_integer() {
+    for (id, added) in [("uuid PRIMARY KEY DEFAULT gen_random_uuid()", "1"), ("bigserial PRIMARY KEY", "0")] {
+        let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "numbering_default", &[]);
+        rig.configure(|config| config.outbox_key("layout", "'debezium'"));
+        rig.sql(&format!(
+            "CREATE TABLE outbox (id {id}, aggregatetype text, aggregateid text, type text, payload jsonb);
+             INSERT INTO outbox (aggregatetype, aggregateid, payload) VALUES ('order', 'k', '1')"
+        ));
+        rig.init();
+        assert_eq!(rig.value("SELECT count(*) FROM outbox WHERE to_jsonb(outbox) ? 'walpost_id'"), added);
+        call(&rig, "run --drain").assert_success();
+        rig.assert_in_order([1]);
+        call(&rig, "tail --last 1 --no-follow").assert_success();
     }
 }
 
@@ -121,31 +164,12 @@ fn rows_that_a_policy_hides_stop_the_numbering_with_a_hint() {
 }
 
 #[test]
-#[ignore = "slow: starts its own server"]
-fn numbering_writes_no_more_wal_than_a_rewrite() {
-    let postgres = Postgres::builder().setting("autovacuum", "off").start().unwrap();
-    let rig = Polling::empty_on(postgres.endpoint(), shared_kafka(), "numbering_wal", &[]);
-    create_table(&rig, false);
-    insert_shuffled(&rig, 50_000);
-    rig.sql("ALTER TABLE outbox ADD PRIMARY KEY (message_id), ADD status text DEFAULT 'sent'");
-    rig.sql("CREATE TABLE twin (LIKE outbox INCLUDING ALL); INSERT INTO twin TABLE outbox");
-    let wal_of = |work: &dyn Fn()| {
-        let before = rig.value("SELECT pg_current_wal_insert_lsn()");
-        work();
-        rig.value(&format!("SELECT pg_current_wal_insert_lsn() - '{before}'")).parse::<f64>().unwrap()
-    };
-    let rewrite = wal_of(&|| drop(rig.sql("ALTER TABLE twin ADD id bigint GENERATED ALWAYS AS IDENTITY UNIQUE")));
-    let numbering = wal_of(&|| rig.init());
-    assert!(numbering < 1.2 * rewrite, "{numbering} and {rewrite} bytes");
-    assert_numbered_by_time(&rig);
-}
-
-#[test]
 #[ignore = "slow: loads 100 MB"]
 fn large_table_gets_the_advice_to_prune_first() {
     let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "numbering_large", &[]);
     create_table(&rig, false);
-    rig.sql("ALTER TABLE outbox ALTER payload SET STORAGE EXTERNAL");
+    // Adding that column rewrites the table.
+    rig.sql("ALTER TABLE outbox ALTER payload SET STORAGE EXTERNAL, DROP message_id");
     for (rows, has_advice) in [(1, false), (100, true)] {
         rig.sql(&format!("INSERT INTO outbox (payload) SELECT repeat('x', 1000000) FROM generate_series(1, {rows})"));
         assert_eq!(call(&rig, "init --dry-run").output.says("remove its published rows"), has_advice);
@@ -154,7 +178,7 @@ fn large_table_gets_the_advice_to_prune_first() {
 
 #[test]
 #[ignore = "slow: waits for a relay's checks"]
-fn relay_in_wal_mode_goes_on_beside_the_rewrite() {
+fn relay_in_wal_mode_goes_on_beside_the_numbering() {
     for is_partitioned in [false, true] {
         let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "numbering_beside", &[]);
         create_table(&rig, is_partitioned);

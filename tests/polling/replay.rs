@@ -12,7 +12,8 @@ fn tail_shows_late_commits_and_marks_nothing() {
     rig.sql("DELETE FROM walpost.destination");
     rig.configure(Config::stdout);
     rig.write(1, 4, 1);
-    rig.sql("CREATE TABLE late AS SELECT * FROM outbox WHERE id = 2; DELETE FROM outbox WHERE id = 2");
+    rig.sql("CREATE TABLE late AS SELECT * FROM outbox WHERE id = 2");
+    rig.sql("SET walpost.delete_unsent = on; DELETE FROM outbox WHERE id = 2");
     let tail = rig.walpost.begin(&["tail", "--last", "2", "--type", "Changed"]).unwrap();
     tail.wait_for_log("[tail_may_miss_rows]", LIMIT).unwrap();
     rig.sql("SELECT walpost.enqueue('order', 'k', 'Other', '0')");

@@ -67,7 +67,7 @@ fn unlisted_statuses_fail_init_check_and_status() {
     let finding = r#"[poll_status_unlisted] … 2 of the newest 2 rows … "PENDING" or "SENT""#;
     rig.sql(insert);
     rig.call(&["init"]).assert_said(4, &[finding]);
-    rig.sql("DELETE FROM outbox");
+    rig.sql("TRUNCATE outbox");
     rig.init();
     let relay = rig.start_polling();
     rig.sql(insert);
@@ -84,7 +84,8 @@ fn unlisted_statuses_fail_init_check_and_status() {
 
 #[test]
 fn check_warns_of_everything_that_breaks_the_order_of_ids() {
-    let rig = with_table("poll_id_order", "id bigserial PRIMARY KEY");
+    let mut rig = with_table("poll_id_order", "id bigserial PRIMARY KEY");
+    rig.set("poll", "order_at_commit", "false");
     rig.init();
     assert!(!rig.call(&["check"]).output.says("[poll_id_order]"));
     for (change, problem) in [

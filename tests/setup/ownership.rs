@@ -192,22 +192,21 @@ fn the_first_of_two_relays_gives_its_service_nothing() {
 }
 
 #[test]
-fn a_polled_table_of_one_service_records_removed_rows() {
+fn each_service_owns_the_triggers_of_its_polled_table() {
     let mut server = Server::new("poll", &["shop.outbox"]);
     server.add_services(false);
     server.sql("billing", "CREATE TABLE billing.invoices ()");
     server.must("postgres", "init --with-outbox --grant-to relay");
-    server.sql("shop", "SELECT walpost.enqueue('order', '1', 'T', '7'); DELETE FROM shop.outbox");
+    server.sql("shop", "SELECT walpost.enqueue('order', '1', 'T', '7')");
+    server.sql("shop", "TRUNCATE shop.outbox");
     server.call("relay", "status").assert_said(10, &["[poll_rows_deleted]"]);
     server.assert_denied("shop", "TABLE walpost.lease");
 
-    // The shop's function would see the rows that billing deletes.
     server.config = Config::new("", "bills").stdout().set("source", "mode", "'poll'").outbox("billing.outbox", &[]);
-    server.call("postgres", "init --with-outbox").assert_said(0, &["[poll_triggers_omitted] … shop"]);
-    assert_eq!(
-        server.sql("postgres", "SELECT count(*) FROM pg_trigger WHERE tgrelid = 'billing.outbox'::regclass"),
-        ["0"]
-    );
+    server.must("postgres", "init --with-outbox");
+    let owners = "SELECT DISTINCT proowner::regrole FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid
+                  WHERE tgrelid = 'billing.outbox'::regclass";
+    assert_eq!(server.sql("postgres", owners), ["billing"]);
 }
 
 #[test]
@@ -310,7 +309,7 @@ fn an_administrator_runs_no_code_of_a_polled_table() {
 }
 
 #[test]
-fn the_numbering_fires_no_trigger_and_calls_no_function_of_a_similar_name() {
+fn an_administrator_numbers_no_rows_beside_an_update_trigger() {
     let server = Server::new("poll", &["public.outbox"]);
     server.sql("app", SPY);
     server.sql(
@@ -318,10 +317,10 @@ fn the_numbering_fires_no_trigger_and_calls_no_function_of_a_similar_name() {
         "CREATE TABLE outbox (aggregate_type text, aggregate_id text, event_type text, payload jsonb,
                               occurred_at timestamptz);
          INSERT INTO outbox VALUES ('order', '1', 'T', '7', now());
-         CREATE TRIGGER spy BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION spy();
-         CREATE FUNCTION outbox_walpost_number(text, oid, tid) RETURNS int8 LANGUAGE sql
-             AS 'SELECT public.note()::int'",
+         CREATE TRIGGER spy BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION spy()",
     );
+    server.call("postgres", "init").assert_said(4, &["[foreign_code] … numbering", "table's owner"]);
+    server.sql("app", "CREATE OR REPLACE TRIGGER spy BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION spy()");
     server.call("postgres", "init").assert_said(0, &["numbers the rows"]);
     assert_eq!(server.sql("app", "SELECT count(*) FROM runs"), ["0"]);
 }

@@ -9,6 +9,8 @@ use crate::support::rig::LIMIT;
 
 const REPAIR: &str = "init --grant-to walpost";
 const TRIGGERS: &str = "SELECT count(*) FROM pg_trigger WHERE tgrelid = 'outbox'::regclass";
+const DROP_TRIGGERS: &str = "DROP TRIGGER walpost_order ON outbox; DROP TRIGGER walpost_deleted ON outbox;
+                             DROP TRIGGER walpost_truncated ON outbox";
 
 fn index_ids(shop: &Ordinary) -> String {
     shop.value("SELECT array_agg(indexrelid ORDER BY indexrelid) FROM pg_index WHERE indrelid = 'outbox'::regclass")
@@ -87,20 +89,16 @@ fn a_lost_status_column_is_still_refused() {
 }
 
 #[test]
-#[ignore = "slow: starts two servers"]
-fn the_long_form_adds_the_triggers_only_where_the_relay_owns_nothing_of_theirs() {
-    let shop = empty(Mode::Poll);
-    migrate(&shop, &UP).unwrap();
-    migrate(&shop, &LONG).unwrap();
-    assert_eq!(shop.value(TRIGGERS).unwrap(), "2");
-
-    let shop = empty(Mode::Poll);
-    migrate(&shop, &UP).unwrap();
+#[ignore = "slow: starts a server"]
+fn the_long_form_adds_the_triggers_that_an_earlier_short_one_lacked() {
+    let shop = set_up(Mode::Poll);
+    shop.sql(Role::Owner, DROP_TRIGGERS).unwrap();
     call(&shop, "init").assert_said(0, &["[poll_triggers_omitted]"]);
-    migrate(&shop, &LONG).unwrap();
-    let init = call_as(&shop, Role::Owner, "init --with-outbox --grant-to walpost");
-    init.assert_said(0, &["[poll_triggers_omitted] … the role walpost could run code"]);
-    assert_eq!(shop.value(TRIGGERS).unwrap(), "0");
+    for _ in 0..2 {
+        migrate(&shop, &LONG).unwrap();
+        assert_eq!(shop.value(TRIGGERS).unwrap(), "3");
+    }
+    assert!(!says(&call(&shop, "check"), "[poll_triggers_omitted]"));
 }
 
 #[test]
@@ -228,7 +226,7 @@ fn a_dropped_index_names_its_owner_and_a_dropped_dlq_table_is_a_gap() {
 fn dropped_triggers_are_added_again() {
     let shop = empty(Mode::Poll);
     migrate(&shop, &LONG).unwrap();
-    shop.sql(Role::Owner, "DROP TRIGGER walpost_deleted ON outbox; DROP TRIGGER walpost_truncated ON outbox").unwrap();
+    shop.sql(Role::Owner, DROP_TRIGGERS).unwrap();
     assert!(!says(&call_as(&shop, Role::Owner, REPAIR), "already set up"));
-    assert_eq!(shop.value(TRIGGERS).unwrap(), "2");
+    assert_eq!(shop.value(TRIGGERS).unwrap(), "3");
 }

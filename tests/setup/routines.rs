@@ -129,7 +129,7 @@ fn events_from_before_the_first_start_are_published_or_reported() {
 
 #[test]
 #[ignore = "slow: starts six servers"]
-fn a_job_that_deletes_a_waiting_event_loses_nothing_in_silence() {
+fn a_job_that_deletes_a_waiting_event_loses_nothing() {
     for_each_set_up(|shop, set_up, mode| {
         use_once(&shop, set_up);
         call_as(&shop, Role::Owner, "init --with-prune --grant-to walpost").assert_success();
@@ -137,16 +137,11 @@ fn a_job_that_deletes_a_waiting_event_loses_nothing_in_silence() {
         call(&shop, "prune --older-than published --yes").assert_success();
         assert!(!says(&call(&shop, "status"), "[poll_rows_deleted]"));
 
-        shop.sql(Role::Owner, "DELETE FROM outbox").unwrap();
+        // WAL mode has a copy of the event.
+        assert_eq!(shop.sql(Role::Owner, "DELETE FROM outbox").is_ok(), mode == Mode::Wal);
         shop.create_topic("invoice").unwrap();
         let relay = shop.start_instance().unwrap();
-        if mode == Mode::Poll {
-            let status = call(&shop, "status");
-            status.assert_said(10, &["[poll_rows_deleted]"]);
-            shop.sql(Role::Relay, &suggested_sql(&status, "UPDATE walpost.")).unwrap();
-        } else {
-            eventually("the deferred event", || invoices(&shop) == 1);
-        }
+        eventually("the waiting event", || invoices(&shop) == 1);
         eventually("a healthy relay", || call(&shop, "status").code() == Some(0));
         relay.stop(LIMIT).unwrap().assert_success();
     });

@@ -79,7 +79,7 @@ pub(super) fn assert_published(shop: &Ordinary, digits: impl IntoIterator<Item =
 
 #[test]
 fn it_has_only_plain_statements_and_fails_when_used_twice() {
-    for (mode, most_lines) in [(Mode::Wal, 36), (Mode::Poll, 54)] {
+    for (mode, most_lines) in [(Mode::Wal, 36), (Mode::Poll, 120)] {
         let shop = empty(mode);
         let up = sql_of(&shop, &UP);
         assert!(up.lines().count() <= most_lines && !up.contains("IF NOT EXISTS"), "{up}");
@@ -88,6 +88,9 @@ fn it_has_only_plain_statements_and_fails_when_used_twice() {
                 assert!(!sql.contains(forbidden), "{forbidden} in {sql}");
             }
             assert!(!sql.lines().any(|line| line.contains("--") && line.contains(';')), "{sql}");
+            // goose and Alembic split there, so no literal may span two parts.
+            let code = Vec::from_iter(sql.lines().filter(|line| !line.trim_start().starts_with("--"))).join("\n");
+            assert!(code.split(";\n").all(|part| part.matches('\'').count().is_multiple_of(2)), "{sql}");
         }
         migrate(&shop, &UP).unwrap();
         assert_eq!(
@@ -255,9 +258,11 @@ fn supabase_never_shows_the_new_outbox_and_a_first_init_refuses_one_that_it_show
 }
 
 #[test]
-fn poll_mode_says_which_key_debeziums_table_needs() {
+fn debeziums_table_needs_no_further_key_in_poll_mode() {
     let mut shop = empty(Mode::Wal);
     shop.configure(|config| config.set("source", "mode", "'poll'")).unwrap();
+    shop.call(&UP).unwrap().assert_said(0, &["ADD COLUMN \"walpost_id\""]);
+    shop.configure(|config| config.set("poll.columns", "id", "'id'")).unwrap();
     shop.call(&UP).unwrap().assert_said(4, &["id = \"walpost_id\" under [poll.columns]"]);
 }
 

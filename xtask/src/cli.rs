@@ -11,8 +11,8 @@ Benchmark options:
                      latency-5000, other-wal-live, bulk-load, bulk-load-all-tables, network,
                      network-latency, cluster, instructions, contracts, deferral, database, growth,
                      fill, soak, destinations, pubsub, poll-drain, poll-10-keys, poll-sent-rows,
-                     poll-latency, poll-idle. poll selects the last five, and readme selects the
-                     README's workloads for one broker
+                     poll-latency, poll-idle, poll-writers. poll selects the last six, and readme
+                     selects the README's workloads for one broker
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka, deferring,
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,

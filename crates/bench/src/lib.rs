@@ -292,6 +292,7 @@ fn run_workload(testbed: &Testbed, plan: &Plan) -> Result<Contest> {
             let prepared = fill::Prepared::new(testbed, case)?;
             rounds(&|contestant, _| prepared.turn(testbed, contestant))?
         }
+        Task::Writers(millis) => rounds(&|_, _| poll::writers::turn(testbed, millis))?,
         Task::Idle(seconds) => rounds(&|contestant, _| poll::idle(testbed, seconds, contestant))?,
     };
     Ok(Contest { workload: plan.workload, task: plan.task, network, turns })

@@ -225,7 +225,10 @@ mod tests {
     fn poll_selects_the_polling_workloads_and_their_peer() {
         let options = parse("--only poll --peers").unwrap();
         let names: Vec<_> = options.plans().map(|plan| plan.workload.to_string()).collect();
-        assert_eq!(names, ["poll-drain", "poll-10-keys", "poll-sent-rows", "poll-latency", "poll-idle"]);
+        assert_eq!(
+            names,
+            ["poll-drain", "poll-10-keys", "poll-sent-rows", "poll-latency", "poll-idle", "poll-writers"]
+        );
         assert!(options.needs().contains(&Need::Namastack) && !options.needs().contains(&Need::Debezium));
         assert!(!parse("--only poll").unwrap().needs().contains(&Need::Namastack));
     }

@@ -6,6 +6,7 @@
 mod namastack;
 pub(crate) mod table;
 mod textbook;
+pub(crate) mod writers;
 
 use std::thread;
 use std::time::Duration;

@@ -60,6 +60,7 @@ pub(crate) enum Workload {
     PollSentRows,
     PollLatency,
     PollIdle,
+    PollWriters,
     Cluster,
 }
 
@@ -99,6 +100,8 @@ pub(crate) enum Task {
     Poll(Rows),
     /// Poll an empty table for this many seconds.
     Idle(u32),
+    /// Write to a polled table with and without its triggers, each for this many milliseconds.
+    Writers(u32),
     /// Defer the events of a missing topic, and send them once it exists.
     Deferral(deferral::Sizes),
     /// Recover a small gap in a large table.
@@ -225,6 +228,7 @@ impl Workload {
             Self::PollTenKeys => Task::Poll(Rows { keys: 10, ..rows }),
             Self::PollSentRows => Task::Poll(Rows { sent: scaled(10_000_000, scale), ..rows }),
             Self::PollIdle => Task::Idle(scaled(6_000, scale).div_ceil(1_000)),
+            Self::PollWriters => Task::Writers(scaled(4_000, scale)),
         }
     }
 
@@ -271,7 +275,7 @@ impl Workload {
             Self::Destinations => vec![Null, Contestant::Wrk, Contestant::Webhook, Contestant::DebeziumServer],
             Self::Pubsub => vec![Contestant::Webhook, Contestant::Pubsub, Contestant::PythonPublisher],
             Self::PollTenKeys => vec![Poll, Textbook],
-            Self::PollSentRows => vec![Poll],
+            Self::PollSentRows | Self::PollWriters => vec![Poll],
             Self::PollLatency | Self::PollIdle => vec![Poll, Textbook, Namastack],
         }
     }
@@ -292,6 +296,7 @@ impl Workload {
             | Self::Deferral
             | Self::Pubsub
             | Self::PollTenKeys
+            | Self::PollWriters
             | Self::PollSentRows => 3..=3,
             Self::Network | Self::NetworkLatency | Self::Instructions | Self::Database | Self::Fill | Self::Soak => {
                 1..=1
@@ -348,6 +353,7 @@ impl fmt::Display for Task {
             Self::Destination(case) => case.fmt(f),
             Self::Pubsub(case) => case.fmt(f),
             Self::Idle(seconds) => write!(f, "An empty table for {seconds} s"),
+            Self::Writers(_) => write!(f, "Transactions that insert an event and update a row, without a relay"),
         }
     }
 }

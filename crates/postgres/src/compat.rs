@@ -144,10 +144,3 @@ pub(crate) mod in_admin_setup {
 pub(crate) mod in_patroni {
     pub use crate::set_up::released::patroni::replace_slot;
 }
-
-/// Re-exported by `poll::setup`.
-pub(crate) mod in_poll_setup {
-    pub use crate::objects::outboxes::REFERENCE_COLUMNS;
-    pub use crate::set_up::polled_table_sql as reference_table;
-    pub use crate::set_up::released::poll::*;
-}

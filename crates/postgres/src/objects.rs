@@ -30,6 +30,8 @@ pub enum Object {
     Functions(Functions),
     /// The function that inserts into an outbox, by its name in the schema `walpost`.
     Enqueue(String),
+    /// The function of a polled table's triggers, by its name in the schema `walpost`.
+    TriggerFunction(String),
     /// An outbox, with its columns and partitions. [`outboxes`] has the SQL for a new one.
     Outbox(TableName),
     /// An index on a polled outbox, by its name.
@@ -56,7 +58,9 @@ impl Object {
         match self {
             Self::Schema | Self::Table(_) | Self::Slot(_) | Self::Role(_) => Owner::Creator,
             Self::Functions(functions) => functions.declaration().owner,
-            Self::Enqueue(_) | Self::Outbox(_) | Self::Index(_) | Self::Publication(_) => Owner::Application,
+            Self::Enqueue(_) | Self::TriggerFunction(_) | Self::Outbox(_) | Self::Index(_) | Self::Publication(_) => {
+                Owner::Application
+            }
         }
     }
 

@@ -20,7 +20,7 @@
 //!
 //! # Design decisions
 //!
-//! - **Select rows by status, and keep no cursor.** IDs are not in commit order, so a cursor skips late commits.
+//! - **Select rows by status, and keep no cursor.** A lower ID can commit later, so a cursor would skip it.
 //! - **Lease buckets instead of claiming rows.** Each row is written once, and `SKIP LOCKED` on rows would let a key's
 //!   successor overtake.
 //! - **Compute the bucket in an index expression.** An existing table needs no rewrite for it.
@@ -61,16 +61,14 @@ mod prune;
 mod read;
 #[doc(hidden)]
 pub mod rejected;
-#[doc(hidden)]
 pub mod removals;
 pub(crate) mod sql;
 mod sweep;
 #[doc(hidden)]
 pub mod time;
+pub(crate) mod triggers;
 #[doc(hidden)]
 pub mod waiting;
-#[doc(hidden)]
-pub mod watched;
 #[doc(hidden)]
 pub mod write;
 
@@ -89,11 +87,6 @@ use walpost_core::table::description::ColumnDescription;
 
 use crate::admin::inspect::Table;
 use crate::row_state::StateSql;
-
-/// Finds what a database lacks for poll mode, and creates it.
-pub mod setup {
-    pub use crate::compat::in_poll_setup::*;
-}
 
 /// The column for the other states, if the table's own boolean or time says whether a row is sent.
 const OWN_STATUS: &str = "walpost_status";
@@ -136,6 +129,15 @@ pub struct Statuses {
     pub dead: String,
 }
 
+/// What happens when the application deletes a row that is not published yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnsentDeletes {
+    /// A trigger fails the statement.
+    Refuse,
+    /// The event is lost.
+    Allow,
+}
+
 /// How a table is polled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -160,15 +162,32 @@ pub struct Options {
     /// Unstable. The statuses of rows that are not meant to be published.
     #[doc(hidden)]
     pub ignored_statuses: Vec<String>,
+    /// Whether a trigger gives rows their IDs in the order of their commits.
+    pub orders_at_commit: bool,
+    /// The user's decision, if there is one.
+    pub unsent_deletes: Option<UnsentDeletes>,
+    /// Whether a table's integer `id` takes the place of [`Columns::id`], which is then only the layout's default.
+    pub prefers_integer_id: bool,
 }
 
 impl Options {
+    /// The ID column that walpost adds to a table of another layout than its own.
+    pub const OWN_ID: &str = "walpost_id";
+
+    /// Returns the name of a table's ID column.
+    #[must_use]
+    pub fn id_of(&self, shape: &Table) -> &str {
+        let has_integer_id = shape.kind_of("id").is_some_and(Kind::is_integer);
+        if self.prefers_integer_id && has_integer_id { "id" } else { &self.columns.id }
+    }
+
     /// Unstable. Adapts the options to a status column that is a boolean or a time. That column then only says whether a
     /// row is published, and the other states go into a column of walpost's own.
     #[doc(hidden)]
     #[must_use]
     pub fn for_table(&self, shape: &Table) -> Self {
         let mut options = self.clone();
+        self.id_of(shape).clone_into(&mut options.columns.id);
         let kind = shape.kind_of(&self.columns.status);
         if !matches!(kind, Some(Kind::Boolean | Kind::Timestamp | Kind::Timestamptz)) {
             return options;
@@ -219,11 +238,14 @@ impl Default for Options {
             sent_flag: None,
             order_column: None,
             ignored_statuses: Vec::new(),
+            orders_at_commit: true,
+            unsent_deletes: None,
+            prefers_integer_id: false,
         }
     }
 }
 
-/// An outbox table that has everything that polling needs. See [`setup`].
+/// An outbox table that has everything that polling needs. See [`set_up`](crate::set_up).
 #[derive(Debug, Clone)]
 pub struct PolledTable {
     outbox: Outbox,

@@ -118,6 +118,7 @@ list! {
     poll::statuses: Poll, Setup, [Check, Status, AfterSetUp, Wait, Relay],
         WarnsOf(codes::POLL_STATUS_UNLISTED, &[AfterSetUp]);
     poll::hazards: Poll, Setup, [Check, Status, AfterSetUp, Relay];
+    poll::triggers: Poll, Setup, [Check, Status, AfterSetUp, Relay], WarnsFor(&[AfterSetUp]);
     // Instances with other settings stop only a start.
     poll::instances: Poll, Setup, [Check, Status, AfterSetUp, Start],
         WarnsOf(codes::POLL_SETTINGS_DIFFER, &[AfterSetUp]);

@@ -2,29 +2,24 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
 use walpost_core::codes;
 use walpost_core::delivery::throttle::RateLimit;
-use walpost_core::diagnostics::finding::Severity;
 use walpost_core::poll::BUCKETS;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::SlotState;
-use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_literal;
-use walpost_postgres::client::sql;
+use walpost_postgres::poll::hazards;
 use walpost_postgres::poll::join::records_settings;
 use walpost_postgres::poll::progress::{StuckRow, stuck_row};
-use walpost_postgres::poll::removals::{recorded_removals, records_removals};
+use walpost_postgres::poll::removals::recorded_removals;
 use walpost_postgres::poll::waiting::RetryReason;
-use walpost_postgres::poll::{PolledTable, hazards};
 
 use super::{Checked, Context, User};
 use crate::operations::checking::schema_check::local_time;
 use crate::operations::checking::trial::statuses;
 use crate::operations::reconfiguring::profile::Profile;
-use crate::operations::reconfiguring::removals::{self, Counters, STATISTICS_DELAY};
 use crate::operations::setting_up::polled::{self, Polled};
 use crate::report::Events;
 use crate::telemetry::closed_route;
@@ -32,9 +27,6 @@ use crate::telemetry::guard::Assessment;
 
 /// How long a batch may take from its read to its mark.
 const BATCH_TIME: Duration = Duration::from_secs(5);
-
-/// How often to read the statistics while they may be incomplete.
-const STATISTICS_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn setup(context: &Context) -> Checked {
     let polled = context.polled()?;
@@ -112,67 +104,16 @@ pub(super) async fn unused_slot(context: &Context) -> Checked {
     Ok(vec![Finding::warning(codes::POLL_SLOT_UNUSED, "source.slot", message, remedy)])
 }
 
-/// Reports unsent rows that were removed. Only a table without walpost's triggers needs the statistics for that.
-pub(super) async fn deleted_rows(context: &Context) -> Checked {
-    let polled = context.polled()?;
+/// Reports the triggers that the table lacks.
+pub(super) async fn triggers(context: &Context) -> Checked {
     let Some(table) = context.table().await? else { return Ok(Vec::new()) };
-    let sql = context.sql().await?;
-    let (recorded, missing, has_triggers) = tokio::try_join!(
-        recorded_removals(sql, &table),
-        removals::missing_rows(sql, polled.settings, &table),
-        records_removals(sql, &table),
-    )?;
-    let recorded = recorded.or(missing.filter(|_| !has_triggers));
-    if context.user == User::Wait {
-        return Ok(Vec::from_iter(recorded));
-    }
-    if recorded.is_some() || polled.options.deletes || has_triggers {
-        return Ok(Vec::from_iter(recorded));
-    }
-    let deadline = Instant::now() + STATISTICS_DELAY;
-    loop {
-        let Some(counters) = Counters::read(sql, polled).await? else { return Ok(Vec::new()) };
-        let finding = match unmarked_deletes(sql, polled, &table, counters).await? {
-            None => removals::excess_deletes(sql, polled.settings, &table).await?,
-            finding => finding,
-        };
-        // The relay's own marks may not be in the statistics yet.
-        let is_loss = finding.as_ref().is_some_and(|finding| finding.severity != Severity::Note);
-        if !is_loss || !counters.is_since_first_poll || Instant::now() >= deadline {
-            return Ok(Vec::from_iter(finding));
-        }
-        sleep(STATISTICS_INTERVAL).await;
-    }
+    Ok(context.polled()?.triggers(context.sql().await?, &table).await?.findings())
 }
 
-/// Reports that most of the new rows are deleted without having been marked, or that some were truncated.
-async fn unmarked_deletes(
-    sql: &sql::Session,
-    polled: Polled<'_>,
-    table: &PolledTable,
-    counters: Counters,
-) -> Result<Option<Finding>, PostgresError> {
-    if !counters.may_show_loss() {
-        return Ok(None);
-    }
-    let summary = table.summary(sql).await?;
-    let unsent = summary.pending + summary.scheduled;
-    let foreign_deletes = removals::foreign_deletes(sql, polled.settings, table).await?;
-    let Some(lost) = counters.unmarked_deletes(unsent, foreign_deletes) else {
-        return Ok(counters.truncation(polled, unsent));
-    };
-    let message = format!(
-        "by an estimate from the statistics, {lost} rows were inserted and deleted without being marked, and a poller \
-         never sees such rows"
-    );
-    let remedy = "stop the application, library or job that deletes unsent rows, or use WAL mode";
-    if counters.is_since_first_poll {
-        let hint = removals::hint(polled.settings, remedy);
-        return Ok(Some(Finding::error(codes::POLL_ROWS_DELETED, subject(polled), message, hint)));
-    }
-    // The relay's first start dismisses it.
-    let hint = format!("unless an earlier relay deleted them, {remedy}");
-    Ok(Some(Finding::warning(codes::POLL_ROWS_DELETED, subject(polled), message, hint)))
+/// Reports unsent rows that were removed.
+pub(super) async fn deleted_rows(context: &Context) -> Checked {
+    let Some(table) = context.table().await? else { return Ok(Vec::new()) };
+    Ok(Vec::from_iter(recorded_removals(context.sql().await?, &table.outbox().table).await?))
 }
 
 /// Reports rows that wait for a retry, once for each route and cause. The relay does not count them, because a backlog

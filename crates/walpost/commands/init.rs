@@ -11,7 +11,9 @@ use std::cell::Cell;
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::hint::Hint;
+use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::sessions::on_standby;
+use walpost_postgres::client::sql;
 use walpost_postgres::set_up::access::Access;
 use walpost_postgres::set_up::{Caller, Difference, Plan, script};
 
@@ -22,6 +24,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::long_reads;
+use crate::operations::reconfiguring::triggers;
 use crate::operations::setting_up::polled::Polled;
 use crate::operations::setting_up::setup::{Preparation, create_dlq_topic, needs_repair, refuse_foreign_code};
 use crate::operations::setting_up::wanted::Extras;
@@ -102,6 +105,7 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     if run != Run::Dry && preparation.leave_slot_to_relay() {
         announce(&preparation.plan);
         preparation.apply_without_slot().await?;
+        drop_triggers(preparation.session(), settings).await?;
         return Ok(Progress::LeftToRelay);
     }
     let mut adoptions = preparation.adoption_warnings(settings).await?;
@@ -118,6 +122,9 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
                 say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
             }
         }
+        for table in triggers::unused(preparation.session(), settings).await? {
+            say!("{}{};", script::comment("This drops the triggers of poll mode."), table.drop_sql());
+        }
         say!("-- dry run: nothing was changed");
         preparation.check_privileges()?;
         return Ok(Progress::Complete);
@@ -130,6 +137,7 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
         report!("{created}");
     }
     let prepared = preparation.apply(settings).await?;
+    drop_triggers(preparation.session(), settings).await?;
     problems::print(&prepared.warnings, "warning", output::report_problem);
     for unpublished in prepared.older_rows(settings) {
         output::report(Hint::new("note: ").append(unpublished));
@@ -144,6 +152,17 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     }
     preparation.ensure_no_abandoned_dead_letters(settings).await?;
     Ok(Progress::Complete)
+}
+
+/// Drops the triggers of the outboxes that are no longer polled.
+pub(super) async fn drop_triggers(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    for table in triggers::unused(sql, settings).await? {
+        match triggers::drop(sql, &table).await? {
+            Some(warning) => problems::print(&[warning], "warning", output::report_problem),
+            None => report!("Dropped the triggers of poll mode from {}", table.name),
+        }
+    }
+    Ok(())
 }
 
 /// Prints the steps before they run, because creating the slot can wait for a long time.
@@ -181,6 +200,8 @@ async fn finish(settings: &Settings) -> Result<(), SetupError> {
     }
     if findings.iter().any(|finding| finding.code == codes::MODE_CHANGE_UNCONFIRMED) {
         report!("Next: follow the steps in `walpost man --read polling#switching-modes`");
+    } else if findings.iter().any(|finding| finding.code == codes::POLL_DELETES_UNDECIDED) {
+        output::report(Hint::new("Next: set poll.unsent_deletes, and then run: ").walpost("init"));
     } else {
         output::report(Hint::new("Next: ").walpost("run"));
     }

@@ -99,6 +99,9 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     }
     sql.execute_batch(&deletes).await?;
     entry.finish(0).await;
+    if settings.is_polling() {
+        super::init::drop_triggers(sql, settings).await?;
+    }
     report!("Done.");
     print_rest(settings, &removal).await
 }

@@ -6,5 +6,5 @@ pub(crate) mod observed;
 pub(crate) mod orphaned_dlq;
 pub(crate) mod profile;
 pub(crate) mod publisher;
-pub(crate) mod removals;
 pub(crate) mod switch;
+pub(crate) mod triggers;

@@ -19,8 +19,6 @@ use crate::checks::list::{LIST, Sign};
 use crate::checks::slot::Pressure;
 use crate::checks::{self, Check, Context, Server, User};
 use crate::config::Settings;
-use crate::operations::reconfiguring::removals::{self, Counters};
-use crate::operations::setting_up::polled::Polled;
 use crate::telemetry::events;
 use crate::telemetry::findings::is_raised;
 use crate::telemetry::measurements::{DlqMeasurement, QueriedCounts};
@@ -182,15 +180,13 @@ impl Checker {
         if settings.connection().endpoints().len() > 1 && !settings.is_polling() {
             self.watch_standbys(&context).await?;
         }
-        if let Some(polled) = Polled::of(settings)
+        if settings.is_polling()
             && !is_blocked
             && let Some(table) = context.table().await?
         {
             let sql = context.sql().await?;
             let holder = old_snapshot(sql, &table).await?;
             self.status.measurements().old_snapshot = holder;
-            Counters::advance(sql, polled, true).await?;
-            removals::store_delete_limit(sql, settings, &table, true).await?;
         }
         Ok(())
     }

@@ -10,7 +10,6 @@ mod database;
 mod membership;
 mod report;
 mod topics;
-mod watcher;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -31,7 +30,7 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::sink::SelectedSink;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
-use crate::operations::reconfiguring::{destination, removals, switch};
+use crate::operations::reconfiguring::{destination, switch};
 use crate::operations::rows::origin;
 use crate::operations::setting_up::polled::Polled;
 use crate::runtime::signals::{Stop, until_stop};
@@ -101,9 +100,11 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             if let Some(refusal) = destination::refusal(&sql, polled.settings).await? {
                 return Err(CommandError::refusal(&refusal).into());
             }
+            if let Some(undecided) = polled.triggers(&sql, &table).await?.undecided() {
+                return Err(CommandError::refusal(&undecided).into());
+            }
             // Before this instance joins, because a running poller shows that the switch has been made.
             switch::apply_discards(&sql, polled, &table).await?;
-            removals::keep_evidence(&sql, polled.settings, &table).await?;
             let membership = Membership::start(polled, &sql, &table).await?;
             destination::adopt(&sql, polled.settings, None).await?;
             origin::advance_sequences(&sql).await?;

@@ -23,10 +23,6 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
     let grants = blocks(section(&page, "A role for on-call"), "sql");
     for (mode, grants) in MODES.into_iter().zip(grants) {
         let shop = prepare(mode);
-        // In poll mode, only the triggers notice a single deleted row.
-        if mode == Mode::Poll {
-            shop.sql(Role::Owner, &read("migrations/0030_removed_rows.sql")).unwrap();
-        }
         let administer = |sql: &str| shop.sql(Role::Administrator, sql);
         administer(&format!("CREATE ROLE oncall LOGIN PASSWORD '{}'", Role::Relay.password())).unwrap();
         let relay = shop.start_instance().unwrap();
@@ -54,7 +50,7 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
                 "ALTER PUBLICATION walpost DROP TABLE outbox; ALTER PUBLICATION walpost ADD TABLE outbox",
                 "[outbox_rows_skipped]",
             ),
-            Mode::Poll => ("DELETE FROM outbox", "[poll_rows_deleted]"),
+            Mode::Poll => ("TRUNCATE outbox", "[poll_rows_deleted]"),
         };
         shop.insert(ROUTE, "1", "2").unwrap();
         let stopped = call_on_call(&shop, "status");

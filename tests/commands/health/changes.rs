@@ -4,7 +4,6 @@ use walpost_testkit::destinations::Server as _;
 use walpost_testkit::relay::Says as _;
 
 use super::findings::assert_shown;
-use super::removed_rows::DROP_TRIGGERS;
 use super::{received, shop_and_receiver, start, stop};
 use crate::support::rig::{LIMIT, eventually};
 use crate::support::shop::Shop;
@@ -172,19 +171,14 @@ fn a_replay_before_the_first_poll_leaves_out_the_drops_of_wal_mode() {
 }
 
 #[test]
-#[ignore = "slow: waits for the statistics"]
+#[ignore = "slow: runs many commands"]
 fn observations_of_version_1_apply() {
     let (mut shop, _receiver) = shop_and_receiver("poll");
     mask(&mut shop, &["email"]);
-    shop.rig.sql(DROP_TRIGGERS);
     stop(start(&shop));
     shop.rig.sql(include_str!("../../fixtures/formats/observations-1.sql"));
     let expected = ["[poll_rows_deleted] … (77)", "[redaction_stopped] … 400", "[topic_partitions_changed] … was 8"];
     shop.call("check").assert_said(0, &expected);
     shop.rig.sql("DELETE FROM walpost.history");
-    shop.call("check").assert_said(0, &["[poll_rows_deleted] … 12 more rows"]);
-    // The stored limit counts only as far as rows were really deleted.
-    shop.write(40, "n");
-    shop.rig.sql("UPDATE outbox SET status = 'sent'; DELETE FROM outbox");
-    eventually("the statistics", || shop.call("check").output.says("[poll_rows_deleted] … 33 more rows"));
+    assert_quiet(&shop, "[poll_rows_deleted]");
 }

@@ -5,10 +5,8 @@ use walpost_testkit::destinations::Reply;
 use walpost_testkit::relay::{Relay, Says as _};
 use walpost_testkit::servers::shared_postgres;
 
-use super::removed_rows::DROP_TRIGGERS;
 use super::{received, shop_and_receiver, start, stop};
 use crate::support::rig::{LIMIT, Rig, eventually, while_locked};
-use crate::support::shop::Shop;
 use crate::support::telemetry::value;
 
 /// Waits for a finding of the running relay in its log, a metric, its page and `status`.
@@ -59,21 +57,15 @@ fn partitions_that_were_added_during_a_stop_are_reported() {
 
 #[test]
 #[ignore = "slow: waits for the statistics"]
-fn rows_that_are_deleted_before_their_mark_are_reported() {
+fn rows_that_are_deleted_with_their_insert_are_noted_in_wal_mode() {
     const WRITE: &str =
         "SELECT count(walpost.enqueue('order', 'k', 'E', '1')) FROM generate_series(1, 50); DELETE FROM outbox";
     let has_counts = "SELECT n_tup_del >= 50 FROM pg_stat_user_tables WHERE relname = 'outbox'";
-    for (mode, command, code, line) in [
-        ("poll", "status", 10, "problem: … [poll_rows_deleted] … 50 rows"),
-        ("wal", "check", 0, "note: [outbox_rows_deleted]"),
-    ] {
-        let (shop, _receiver) = shop_and_receiver(mode);
-        shop.rig.sql(DROP_TRIGGERS);
-        let _relay = start(&shop);
-        shop.rig.sql(&format!("BEGIN; {WRITE}; COMMIT"));
-        eventually("the statistics", || shop.rig.value(has_counts) == "t");
-        shop.call(command).assert_said(code, &[line]);
-    }
+    let (shop, _receiver) = shop_and_receiver("wal");
+    let _relay = start(&shop);
+    shop.rig.sql(&format!("BEGIN; {WRITE}; COMMIT"));
+    eventually("the statistics", || shop.rig.value(has_counts) == "t");
+    shop.call("check").assert_said(0, &["note: [outbox_rows_deleted]"]);
 }
 
 #[test]
@@ -152,28 +144,4 @@ fn logs_say_what_happened_to_a_rejected_row_and_commands_what_they_wait_for() {
     });
     list.wait(LIMIT).unwrap().assert_success();
     relay.wait_for_log("[row_dead_lettered]", LIMIT).unwrap();
-}
-
-#[test]
-#[ignore = "slow: waits for the statistics"]
-fn the_relays_own_deletes_and_rolled_back_inserts_are_no_loss() {
-    let (mut shop, _receiver) = shop_and_receiver("poll");
-    shop.rig.sql(DROP_TRIGGERS);
-    let has_deleted = |shop: &Shop, rows| {
-        let query = format!("SELECT n_tup_del >= {rows} FROM pg_stat_user_tables WHERE relname = 'outbox'");
-        eventually("the statistics", || shop.rig.value(&query) == "t");
-    };
-    shop.set("poll", "after_publish", "'delete'");
-    shop.write(40, "n");
-    shop.call("run --drain").assert_success();
-    has_deleted(&shop, 40);
-    shop.set("poll", "after_publish", "'mark'");
-    shop.write(120, "n");
-    assert!(!shop.call("run --drain").log.says("[poll_rows_deleted]"));
-
-    let _relay = start(&shop);
-    shop.rig.sql("BEGIN; SELECT count(walpost.enqueue('order', 'k', 'E', '1')) FROM generate_series(1, 300); ROLLBACK");
-    shop.call("prune --older-than published --yes").assert_success();
-    has_deleted(&shop, 160);
-    shop.call("status").assert_success();
 }

@@ -396,11 +396,11 @@ fn unsent_rows_are_deleted(mut site: Site) {
     site.wait_for("the retry", || site.page().says("retrying"));
     site.insert("refund", "42");
     site.wait_for("the parked row", || site.page().says("parked"));
-    site.admin("DELETE FROM outbox");
+    site.admin("TRUNCATE outbox");
     site.start();
     let causes = &["[poll_rows_deleted]"];
-    let expected = Expected { causes, remote: causes, hint: "To dismiss", alert: "WalpostEventsLostOrStopped" };
+    let expected = Expected { causes, remote: causes, hint: "To accept", alert: "WalpostEventsLostOrStopped" };
     let status = site.assert_shown(&expected);
-    site.shop.sql(Role::Relay, suggested(&status, "UPDATE walpost.publisher")).unwrap();
+    site.shop.sql(Role::Owner, suggested(&status, "COMMENT ON TRIGGER")).unwrap();
     site.assert_ended(&expected);
 }

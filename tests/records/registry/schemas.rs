@@ -114,7 +114,7 @@ fn deleting_the_held_row_resumes_polling() {
         events.insert_number("Known", 2);
         let relay = events.start();
         wait_until_held(&relay, "schema_not_registered");
-        events.sql("DELETE FROM outbox WHERE event_type = 'Mistyped'");
+        events.sql("SET walpost.delete_unsent = on; DELETE FROM outbox WHERE event_type = 'Mistyped'");
         events.assert_numbers(&[(id, 2)]);
         wait_until_ready(&relay);
         stop(relay);

@@ -202,6 +202,7 @@ impl fmt::Display for Contest {
             | Task::Instructions(_)
             | Task::Poll(_)
             | Task::Idle(_)
+            | Task::Writers(_)
             | Task::Deferral(_)
             | Task::Fill(_)
             | Task::Database(_)

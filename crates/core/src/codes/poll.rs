@@ -33,7 +33,7 @@ section! {
     POLL_OLD_SNAPSHOT = "poll_old_snapshot" (Lasting):
         "An old snapshot slows each read. End its holder if events are late.";
     POLL_ID_ORDER = "poll_id_order" (Lasting):
-        "The IDs may not grow in insertion order. Fill them from one plain sequence.";
+        "The IDs may not grow in commit order. Set `id = \"walpost_id\"` under `[poll.columns]`, and run `walpost init`.";
     POLL_ROWS_UNORDERED = "poll_rows_unordered":
         "`init` cannot know the order of existing rows that have no time, or the same time. Let the old relay publish \
          them first.";
@@ -77,10 +77,19 @@ section! {
     POLL_TABLE_UNLOGGED = "poll_table_unlogged" (Lasting):
         "A crash or failover would lose the unsent rows. Run `ALTER TABLE … SET LOGGED`.";
     POLL_ROWS_DELETED = "poll_rows_deleted" (Lasting):
-        "Rows are deleted before the relay has published them. Stop deleting them, or use WAL mode.";
-    POLL_TRIGGERS_OMITTED = "poll_triggers_omitted":
-        "The table has no triggers for removed rows, so walpost \
-         [estimates those](polling-details.md#how-removed-rows-are-detected).";
+        "A `TRUNCATE` has removed rows before the relay published them. Stop that, and accept the loss with the SQL in \
+         the message.";
+    POLL_DELETE_REFUSED = "poll_delete_refused":
+        "PostgreSQL's error for a `DELETE` of a row that is not published yet. \
+         [Delete only sent rows](polling.md#removed-rows).";
+    POLL_DELETES_UNDECIDED = "poll_deletes_undecided" (Lasting):
+        "Something deletes rows from a table that walpost has not polled yet. Set `poll.unsent_deletes`, and run \
+         `walpost init`.";
+    POLL_TRIGGERS_OMITTED = "poll_triggers_omitted" (Lasting):
+        "The table lacks [a trigger](polling-details.md#the-triggers) that keeps the commit order or protects unsent \
+         rows. Run `walpost init` as its owner, or follow the hint.";
+    POLL_TRIGGERS_UNUSED = "poll_triggers_unused":
+        "A table that is no longer polled still has its triggers. Run the SQL in the message as its owner.";
     POLL_ROWS_CASCADE = "poll_rows_cascade" (Lasting):
         "A foreign key with `ON DELETE CASCADE` can delete unsent rows. Drop it, or make it `ON DELETE SET NULL`.";
     POLL_DUE_TIME_UNUSED = "poll_due_time_unused" (Lasting):
@@ -93,7 +102,7 @@ section! {
     POLL_SETTINGS_UNRECORDED = "poll_settings_unrecorded" (Lasting):
         "Instances cannot compare their settings yet. Run `walpost init` as the owner of `walpost.poller`.";
     INIT_GAVE_WAY = "init_gave_way":
-        "`init` canceled an index build or a scan because a migration was waiting. It starts that step again.";
+        "`init` canceled an index build, a scan or its numbering because a migration was waiting. It starts that step again.";
     ROW_RETRYING = "row_retrying" (Passing): "A row's topic is missing or denied; the relay retries the row.";
     ROW_DEAD = "row_dead" (Passing): "A row cannot be published, and blocks its key. Replay or drop it.";
     NEEDS_WAL_MODE = "needs_wal_mode": "The command or option does not exist in poll mode.";

@@ -3,7 +3,6 @@
 use walpost_core::router::outbox::Outbox;
 
 use super::Owner;
-use super::tables::RelayTable;
 
 /// The name of each function that inserts into an outbox starts with this.
 pub(crate) const ENQUEUE: &str = "enqueue";
@@ -18,8 +17,6 @@ pub enum Functions {
     /// Those that drop a partition without reading it under a lock. Their SQL gives them the owner of
     /// [`Self::Partitions`].
     PartitionDrop,
-    /// The trigger function of poll mode's default table. Its SQL also creates the triggers.
-    RemovedRows,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -34,12 +31,10 @@ pub(crate) struct Declaration {
     pub(crate) owner: Owner,
     /// The functions on which a relay's role needs EXECUTE, because `PUBLIC` lacks it.
     pub(crate) called_by_relay: &'static [&'static str],
-    /// The privileges that they need as SECURITY DEFINER functions.
-    pub(crate) owner_needs: &'static [(&'static str, RelayTable)],
 }
 
 impl Functions {
-    pub(crate) const ALL: [Self; 4] = [Self::Json, Self::Partitions, Self::PartitionDrop, Self::RemovedRows];
+    pub(crate) const ALL: [Self; 3] = [Self::Json, Self::Partitions, Self::PartitionDrop];
 
     pub(crate) fn declaration(self) -> Declaration {
         match self {
@@ -51,7 +46,6 @@ impl Functions {
                 // They run with the relay's privileges.
                 owner: Owner::Creator,
                 called_by_relay: &[],
-                owner_needs: &[],
             },
             Self::Partitions => Declaration {
                 names: &["add_partitions", "drop_partition"],
@@ -60,7 +54,6 @@ impl Functions {
                 sql: include_str!("../../../../migrations/0008_partition_functions.sql"),
                 owner: Owner::Application,
                 called_by_relay: &["add_partitions", "drop_partition"],
-                owner_needs: &[],
             },
             Self::PartitionDrop => Declaration {
                 names: &["watch_partition", "drop_watched_partition", "droppable_from", "count_partition_write"],
@@ -69,20 +62,6 @@ impl Functions {
                 sql: include_str!("../../../../migrations/0016_partition_drop.sql"),
                 owner: Owner::Application,
                 called_by_relay: &["watch_partition", "drop_watched_partition"],
-                owner_needs: &[],
-            },
-            Self::RemovedRows => Declaration {
-                names: &["record_removed_rows"],
-                sequence: None,
-                purpose: "record removed rows",
-                sql: include_str!("../../../../migrations/0030_removed_rows.sql"),
-                owner: Owner::Application,
-                called_by_relay: &[],
-                owner_needs: &[
-                    ("SELECT", RelayTable::Destination),
-                    ("SELECT", RelayTable::Publisher),
-                    ("INSERT", RelayTable::History),
-                ],
             },
         }
     }

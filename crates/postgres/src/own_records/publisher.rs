@@ -110,6 +110,11 @@ pub fn slot_source(slot: &SlotName) -> String {
     format!("slot {slot}")
 }
 
+/// Returns the name of the relay that has last published a source.
+pub async fn relay_of(session: &Session, source: &str) -> Result<Option<String>, Error> {
+    Ok(first(session, &format!("source = {}", quote_literal(source))).await?.map(|publisher| publisher.relay))
+}
+
 /// Returns what the relay of a source has observed under this name, if that is stored and readable.
 pub async fn observed<T: DeserializeOwned>(session: &Session, source: &str, name: &str) -> Result<Option<T>, Error> {
     if !RelayTable::Publisher.is_usable(session).await? {

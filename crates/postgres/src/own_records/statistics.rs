@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use crate::admin::inspect;
 use crate::admin::repair::Outbox;
-use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::server_time::ServerTime;
@@ -176,11 +175,4 @@ async fn first_coverage(session: &Session, relay: &str) -> Result<Option<(i64, i
         }
     }
     Ok(starts.into_iter().min())
-}
-
-/// Returns the estimated rows of a table and its partitions. Unlike `n_tup_ins`, it excludes rolled-back inserts.
-pub async fn live_rows(session: &Session, table: u32) -> Result<i64, Error> {
-    let query =
-        format!("SELECT sum(pg_stat_get_live_tuples(relid))::int8 FROM ({}) AS tables", partition_tree("$1::oid"));
-    session.query_value(&query, &[&table]).await
 }

@@ -9,7 +9,7 @@ use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use super::sql::{Sql, with_partitions};
-use super::{PolledTable, indexes};
+use super::{PolledTable, UnsentDeletes, indexes};
 use crate::admin::inspect;
 use crate::admin::sessions::on_standby;
 use crate::catalog_sql::oid_of;
@@ -39,7 +39,10 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
         "SELECT format('%I to %s', conname, confrelid::regclass) FROM pg_constraint
          WHERE conrelid IN ({tables}) AND confdeltype = 'c' ORDER BY conparentid"
     );
-    if let Some(key) = first_text(session, &cascade).await? {
+    // Otherwise the trigger refuses such a delete, or another check reports that it is missing.
+    if table.options.unsent_deletes == Some(UnsentDeletes::Allow)
+        && let Some(key) = first_text(session, &cascade).await?
+    {
         let message = format!(
             "the foreign key {key} has ON DELETE CASCADE, so deleting a row there deletes events that are not \
              published yet"

@@ -4,8 +4,8 @@ use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 
-use super::PolledTable;
 use super::sql::{Sql, with_partitions};
+use super::{Options, PolledTable};
 use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
@@ -20,7 +20,10 @@ pub(super) async fn finding(session: &Session, table: &PolledTable) -> Result<Op
 
 async fn problem(session: &Session, table: &PolledTable) -> Result<Option<(String, Hint)>, Error> {
     let name = &table.options.columns.id;
-    let new_column = || Hint::new("name a new column as the id under [poll.columns], and run: ").walpost("init");
+    let new_column = || {
+        let new = if name == Options::OWN_ID { "position" } else { Options::OWN_ID };
+        Hint::new(format!("name a new column, as in id = \"{new}\" under [poll.columns], and run: ")).walpost("init")
+    };
     let query = format!(
         "WITH id AS (SELECT attrelid, attnum FROM pg_attribute WHERE attrelid IN ({tables}) AND attname::text = {column}),
          used AS (

@@ -11,6 +11,7 @@ use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
 use super::time::TimeColumn;
+use super::triggers::Trigger;
 use super::{Columns, Options, Statuses};
 use crate::admin::inspect::Table;
 use crate::catalog_sql::oid_of;
@@ -317,8 +318,9 @@ pub(crate) fn prepare_triggers(table: &TableName, shape: Option<&Table>) -> Stri
         "SELECT FROM (
              SELECT set_config('search_path', NULL, true) AS path FROM pg_trigger
              WHERE tgrelid IN ({tables}) AND NOT tgisinternal
-                 AND tgname NOT IN ('walpost_deleted', 'walpost_truncated') LIMIT 1) AS reset
-         WHERE path IS NULL"
+                 AND tgname NOT IN ({}) LIMIT 1) AS reset
+         WHERE path IS NULL",
+        Trigger::names()
     )
 }
 

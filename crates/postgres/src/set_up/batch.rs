@@ -21,14 +21,11 @@ const LIMIT_LOCK_WAIT: &str = "SET LOCAL lock_timeout = 1500";
 const MIGRATION_MODES: &str = "'ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'";
 
 impl Lock {
-    /// Returns the statements that take the lock. `preparation` runs while the table's writers can continue.
-    fn statements(self, table: &TableName, preparation: Option<&str>) -> String {
+    /// Returns the statements that take the lock.
+    fn statements(self, table: &TableName) -> String {
         let table = quote_table(table);
         // This lock blocks no writer. Waiting for it beyond `deadlock_timeout` makes autovacuum give way.
-        let mut maintenance = format!("{LIMIT_LOCK_WAIT};\nLOCK {table} IN SHARE UPDATE EXCLUSIVE MODE");
-        if let Some(preparation) = preparation {
-            maintenance += &format!(";\n{preparation}");
-        }
+        let maintenance = format!("{LIMIT_LOCK_WAIT};\nLOCK {table} IN SHARE UPDATE EXCLUSIVE MODE");
         let (mode, work_ms) = match self {
             Self::Maintenance => return maintenance,
             Self::Writers => ("SHARE", 900),
@@ -106,12 +103,7 @@ impl Batch {
     /// Returns the statements that lock an existing table, if it changes one in a transaction.
     pub(super) fn lock_statements(&self) -> Option<String> {
         let Execution::Locked(table, lock) = &self.execution else { return None };
-        Some(lock.statements(table, self.preparation()))
-    }
-
-    /// A step that locks a table is a batch of its own.
-    fn preparation(&self) -> Option<&str> {
-        self.steps.first()?.before_lock.as_deref()
+        Some(lock.statements(table))
     }
 
     /// Returns whether the table's writers must wait for it.
@@ -120,7 +112,7 @@ impl Batch {
         matches!(self.execution, Execution::Locked(_, Lock::Writers | Lock::All | Lock::Rewrite))
     }
 
-    /// Returns whether it builds or drops an index concurrently. After a failure, that can leave an invalid index.
+    /// Returns whether it runs outside a transaction. A failure can leave an invalid index, or unnumbered rows.
     #[must_use]
     pub fn is_concurrent(&self) -> bool {
         self.execution == Execution::Concurrent
@@ -142,7 +134,6 @@ impl Batch {
     #[must_use]
     pub fn may_scan(&self) -> bool {
         matches!(self.execution, Execution::Concurrent | Execution::Locked(_, Lock::Maintenance))
-            || self.preparation().is_some()
     }
 
     /// Returns whether a migration waits for the [scanning](Self::may_scan) step of another session. The
@@ -175,16 +166,12 @@ impl Batch {
     }
 }
 
-/// Returns the clauses that select the role's sessions whose scanning step blocks a migration. A step that has
-/// begun its rewrite is left alone, because writers would have to wait for that again.
+/// Returns the clauses that select the role's sessions whose scanning step blocks a migration.
 fn blocking_steps() -> String {
     format!(
         "FROM pg_stat_activity
          WHERE datname = current_database() AND usename = session_user AND starts_with(query, '{TAG}')
-             AND pid IN (SELECT unnest(pg_blocking_pids(pid)) FROM pg_locks AS waiting
-                         WHERE NOT granted AND locktype = 'relation' AND mode IN ({MIGRATION_MODES})
-                             AND NOT EXISTS (SELECT FROM pg_locks AS held
-                                             WHERE granted AND mode = 'AccessExclusiveLock'
-                                                 AND (database, relation) = (waiting.database, waiting.relation)))"
+             AND pid IN (SELECT unnest(pg_blocking_pids(pid)) FROM pg_locks
+                         WHERE NOT granted AND locktype = 'relation' AND mode IN ({MIGRATION_MODES}))"
     )
 }

@@ -207,7 +207,7 @@ impl<'a> Planner<'a> {
         self.enqueue_functions();
         self.application_privileges();
         self.relay_privileges();
-        self.removal_triggers();
+        self.triggers();
         self.schema();
         // These steps come last, because they can lock the outboxes.
         if let Some(wal) = self.wanted.wal() {

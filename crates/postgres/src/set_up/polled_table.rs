@@ -70,7 +70,7 @@ impl NewTable {
         if table == Self::Debezium && debezium.kind_of(&options.columns.id).is_some_and(|kind| !Kind::is_integer(kind))
         {
             let problem = "needs an integer that gives the order of its rows, and Debezium's columns have none";
-            return refusal(problem, "add id = \"walpost_id\" under [poll.columns]");
+            return refusal(problem, "set id = \"walpost_id\" under [poll.columns]");
         }
         Ok(table)
     }

@@ -2,5 +2,4 @@
 
 pub(crate) mod additions;
 pub(crate) mod patroni;
-pub(crate) mod poll;
 pub(crate) mod wal;

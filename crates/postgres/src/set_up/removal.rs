@@ -15,6 +15,7 @@ use crate::objects::outboxes::{BLOCKING_INDEX, ID_INDEX, READY_INDEX, TIMED_INDE
 use crate::objects::tables::EVENT_NUMBERS;
 use crate::objects::{Functions, Object, RelayTable};
 use crate::own_records::sequences::has_event_numbers;
+use crate::poll::triggers::Function;
 
 /// Lists walpost's objects in its schema, the objects elsewhere that depend on them, and the other objects in that schema.
 ///
@@ -28,7 +29,8 @@ WITH own (class, id, name, kind, target, row_type) AS (
     UNION ALL
     SELECT tableoid, oid, proname::text, 'FUNCTION', oid::regprocedure::text, NULL FROM pg_proc
     WHERE pronamespace = to_regnamespace('walpost')
-        AND (proname = ANY ($2::text[]::name[]) OR starts_with(proname, $3::text) AND 'lock_key' = ANY (proargnames))
+        AND (proname = ANY ($2::text[]::name[]) OR proname ~ $6::text
+            OR starts_with(proname, $3::text) AND 'lock_key' = ANY (proargnames))
 ), parts AS (
     SELECT classid, objid FROM own JOIN pg_depend ON (refclassid, refobjid) = (class, id) AND deptype IN ('a', 'i')
 ), dependents AS (
@@ -44,7 +46,7 @@ UNION ALL
 SELECT CASE WHEN attachment IS NULL THEN 'user' ELSE 'attachment' END, name,
        coalesce(attachment, pg_describe_object(classid, objid, 0))
 FROM dependents LEFT JOIN LATERAL (
-    SELECT format('TRIGGER %I ON %s', tgname, tgrelid::regclass), false FROM pg_trigger
+    SELECT format('TRIGGER %I ON %s', tgname, tgrelid::regclass), tgparentid <> 0 FROM pg_trigger
     WHERE (tableoid, oid) = (classid, objid) AND tgname = ANY ($4::text[]::name[])
     UNION ALL
     SELECT 'INDEX ' || oid::regclass, relispartition FROM pg_class
@@ -94,7 +96,10 @@ impl Installed {
         let triggers = TRIGGERS.to_vec();
         let indexes = vec![ID_INDEX, READY_INDEX, TIMED_INDEX, BLOCKING_INDEX];
         let mut installed = Self { has_event_numbers: has_event_numbers(session).await?, ..Self::default() };
-        for row in session.query(INSTALLED, &[&relations, &functions, &ENQUEUE, &triggers, &indexes]).await? {
+        for row in session
+            .query(INSTALLED, &[&relations, &functions, &ENQUEUE, &triggers, &indexes, &Function::PATTERN])
+            .await?
+        {
             let text = field(&row, "text")?;
             let kind: &str = field(&row, "kind")?;
             if kind == "other" {
@@ -125,6 +130,12 @@ impl Installed {
             let declaration = functions.declaration();
             let names = declaration.names.iter().copied().chain(declaration.sequence);
             objects.push((Object::Functions(functions), names.collect()));
+        }
+        for (name, part) in &self.parts {
+            let is_listed = objects.iter().any(|(_, names)| names.contains(&name.as_str()));
+            if part.kind == "FUNCTION" && !is_listed {
+                objects.push((Object::TriggerFunction(name.clone()), vec![name]));
+            }
         }
         for table in RelayTable::ALL {
             objects.push((Object::Table(table), table.declaration().names.to_vec()));

@@ -18,8 +18,6 @@ pub struct Step {
     /// Whether a relay cannot run before this step has.
     pub is_required: bool,
     pub(crate) execution: Execution,
-    /// Statements that run in its transaction before it blocks the table's writers.
-    pub(crate) before_lock: Option<String>,
     /// The SQL condition under which a migration runs it. Without one, it can run twice.
     pub(crate) condition: Option<String>,
 }
@@ -50,7 +48,7 @@ pub(crate) enum Execution {
     Shared,
     /// In its own transaction, which first locks this existing table.
     Locked(TableName, Lock),
-    /// Outside a transaction, because it builds or drops an index concurrently.
+    /// Outside a transaction, because it builds or drops an index concurrently, or commits in batches.
     Concurrent,
     /// After all transactions, because it creates the slot.
     Slot,
@@ -80,7 +78,6 @@ impl Step {
             sql: without_semicolon(sql).to_owned(),
             is_required: true,
             execution: Execution::Shared,
-            before_lock: None,
             condition: None,
         }
     }
@@ -91,10 +88,6 @@ impl Step {
 
     pub(crate) fn executed(self, execution: Execution) -> Self {
         Self { execution, ..self }
-    }
-
-    pub(crate) fn prepared_by(self, before_lock: Option<String>) -> Self {
-        Self { before_lock, ..self }
     }
 
     pub(crate) fn only_if(self, condition: String) -> Self {

@@ -1,120 +1,277 @@
-//! Adds the triggers that record the removal of unsent rows from a polled table, or says why they are omitted.
-//!
-//! Their function runs as the table's owner, and writes to the relay's tables. The owner of the function, or of one of
-//! those tables, could therefore run code as the table's owner. After the short migration, that is the relay's role.
+//! Builds the SQL that installs and drops the [triggers of a polled table](crate::poll::triggers).
 
-use walpost_core::codes;
-use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
+mod obstacles;
+pub mod state;
+
 use walpost_core::table::TableName;
 
 use super::PollSource;
-use super::plan::subject_of;
 use super::polled_table::NewTable;
+use super::script::comment;
 use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::{do_block, quote_literal, quote_table};
-use crate::client::sql::{Session, field};
-use crate::objects::outboxes::for_table;
-use crate::objects::{Functions, without_schema};
+use crate::client::sql::{Session, field, table_name};
+use crate::objects::outboxes::READY_INDEX;
+use crate::poll::triggers::{Bodies, Function, Since, Trigger};
+use crate::poll::{Options, UnsentDeletes};
 
-/// Returns an expression for a role that could use the triggers to act as `owner`, or NULL if there is none.
-fn other_role(owner: &str) -> String {
-    format!(
-        "(SELECT min(other::regrole::text) FROM (
-        SELECT relowner FROM pg_class
-        WHERE relname IN ('destination', 'publisher', 'history') AND relnamespace = to_regnamespace('walpost')
-            AND NOT pg_has_role(relowner, {owner}, 'USAGE')
-        UNION ALL
-        SELECT proowner FROM pg_proc
-        WHERE proname = 'record_removed_rows' AND pronamespace = to_regnamespace('walpost') AND proowner <> {owner}
-    ) AS others (other))"
-    )
+/// Returns whether the settings call for the trigger that orders rows at their commit.
+fn wants_order(source: &PollSource) -> bool {
+    let Options { settings, orders_at_commit, .. } = &source.options;
+    *orders_at_commit && settings.is_ordered && !source.outbox.router.extensions().is_keyless
 }
 
-fn owner_of(table: &TableName) -> String {
-    format!("(SELECT relowner FROM pg_class WHERE oid = {})", oid_of(table))
+/// Returns whether the router publishes the ID. A writer may then know it, so it must not change.
+fn publishes_id(source: &PollSource, id: &str) -> bool {
+    source.outbox.router.required_columns().contains(&id)
 }
 
-/// Returns the condition that a table has the columns that the triggers read, but no triggers.
-fn lacks_triggers(table: &TableName) -> String {
-    format!(
-        "EXISTS (SELECT FROM pg_class AS outbox WHERE oid = {} AND relkind = 'r'
-        AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = outbox.oid AND tgname = 'walpost_deleted')
-        AND 4 = (SELECT count(*) FROM pg_attribute WHERE attrelid = outbox.oid
-                     AND attname IN ('status', 'attempt_count', 'next_attempt_at', 'sent_at')))",
-        oid_of(table)
-    )
+/// Returns the triggers of a table that walpost creates.
+fn of_new_table(source: &PollSource) -> Vec<Trigger> {
+    let is_wanted = |trigger: &Trigger| match trigger {
+        Trigger::Order => wants_order(source) && !publishes_id(source, &source.options.columns.id),
+        Trigger::Deleted => source.options.unsent_deletes != Some(UnsentDeletes::Allow),
+        Trigger::Truncated => true,
+    };
+    Trigger::ALL.into_iter().filter(is_wanted).collect()
 }
 
-/// Returns whether an existing table lacks the triggers, and nothing speaks against them.
-pub(super) async fn may_be_added(session: &Session, table: &TableName) -> Result<bool, Error> {
-    let query = format!("SELECT {} AND {} IS NULL", lacks_triggers(table), other_role(&owner_of(table)));
-    session.query_value(&query, &[]).await
+fn bodies_of_new_table(source: &PollSource) -> Bodies {
+    Bodies::new(&source.outbox, &source.options, None, Vec::new())
 }
 
-/// Returns the statement for a table that the same transaction has created, and will give to `recipient`.
-pub(super) fn for_new_table(table: &TableName, recipient: Option<&str>) -> String {
-    let of_recipient = |name| format!("(SELECT oid FROM pg_roles WHERE rolname = {})", quote_literal(name));
-    guarded(&recipient.map_or_else(|| owner_of(table), of_recipient), &creation(table))
+/// Returns the statements for a table that the same transaction has created.
+pub(super) fn for_new_table(source: &PollSource) -> String {
+    install(&source.outbox.table, &bodies_of_new_table(source), &of_new_table(source), Since::Creation)
 }
 
-/// Returns the statement for a table that may be in use. The relay's tables must exist.
-pub(super) fn for_existing_table(table: &TableName) -> String {
+/// Like [`for_new_table`], as plain statements that the table's creator runs. Only the last line of each ends with a
+/// semicolon, because goose and Alembic split a migration there.
+pub(super) fn for_short_migration(source: &PollSource) -> String {
+    let table = &source.outbox.table;
+    let bodies = bodies_of_new_table(source);
+    let mut parts = Vec::new();
+    for (function, triggers) in by_function(&of_new_table(source)) {
+        let mut sql = comment(match function {
+            Function::Order => "This trigger puts the rows of concurrent transactions into the order of their commits.",
+            Function::Removal => "These triggers keep a DELETE or TRUNCATE from losing unpublished rows unnoticed.",
+        });
+        let body = with_leading_semicolons(&bodies.of(function, Since::Creation));
+        sql += &format!("CREATE FUNCTION {};\n", function.definition(table, &quote_literal(&body)));
+        for trigger in triggers {
+            sql += &format!("{};\n", trigger.create(table));
+        }
+        parts.push(sql);
+    }
+    parts.join("\n")
+}
+
+/// Moves each semicolon from the end of a line to the start of the next.
+fn with_leading_semicolons(body: &str) -> String {
+    let mut parts = body.split(";\n");
+    let mut moved = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let text = part.trim_start();
+        let indent = (part.len() - text.len()).saturating_sub(2);
+        moved += &format!("\n{}; {text}", " ".repeat(indent));
+    }
+    moved
+}
+
+/// Returns the statement by which a migration adds the missing triggers to a table that an earlier one has created. It
+/// leaves every doubtful case to `init`.
+pub(super) fn for_earlier_table(source: &PollSource, kind: NewTable) -> String {
+    let table = &source.outbox.table;
+    let oid = oid_of(table);
+    let id = &source.options.columns.id;
+    let bodies = bodies_of_new_table(source);
+    let has_column =
+        |condition: String| format!("EXISTS (SELECT FROM pg_attribute WHERE attrelid = {oid} AND {condition})");
+    let mut statements = vec![format!(
+        "IF NOT (EXISTS (SELECT FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid
+        WHERE indrelid = {oid} AND relkind = 'i' AND relname ~ '{READY_INDEX}$')
+    AND {}
+    AND {}) THEN RETURN; END IF",
+        has_column("attname = 'status' AND atttypid = 'text'::regtype".to_owned()),
+        has_column("attname = 'next_attempt_at' AND atttypid = 'timestamptz'::regtype".to_owned()),
+    )];
+    for trigger in of_new_table(source) {
+        let is_safe = match trigger {
+            Trigger::Order if kind == NewTable::Debezium && id != Options::OWN_ID => continue,
+            Trigger::Order => format!(
+                "{}\n    AND {} IS NULL",
+                has_column(format!("attname = {} AND attidentity = 'd'", quote_literal(id))),
+                obstacles::of_update(table, id)
+            ),
+            Trigger::Deleted if source.options.unsent_deletes.is_none() => {
+                format!("pg_stat_get_tuples_deleted({oid}) = 0 AND {} IS NULL", obstacles::cascading_key(table))
+            }
+            Trigger::Deleted | Trigger::Truncated => "true".to_owned(),
+        };
+        statements.push(format!(
+            "IF NOT EXISTS (SELECT FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid
+        WHERE tgrelid = {oid} AND tgname = '{}' AND proname = '{}')
+    AND {is_safe} THEN
+{};
+END IF",
+            trigger.name(),
+            trigger.function().name(table),
+            install(table, &bodies, &[trigger], Since::FirstPoll)
+        ));
+    }
+    // New writers queue behind a waiting lock.
     let statements = format!(
-        "IF {} AND has_table_privilege(table_owner, to_regclass('walpost.history'), 'INSERT') THEN
-    -- New writers queue behind a waiting lock.
-    SET LOCAL lock_timeout = '500ms';
-    LOCK TABLE {} IN SHARE ROW EXCLUSIVE MODE;
-    PERFORM set_config('lock_timeout', timeout, true);
-{}
-    EXECUTE format('ALTER FUNCTION walpost.record_removed_rows OWNER TO %s', table_owner::regrole);
-END IF;",
-        lacks_triggers(table),
-        quote_table(table),
-        creation(table)
+        "SET LOCAL lock_timeout = '500ms';\n{};\nPERFORM set_config('lock_timeout', timeout, true)",
+        do_block("", &statements.join(";\n"))
     );
-    guarded(&owner_of(table), &statements)
+    do_block("timeout text := current_setting('lock_timeout');", &statements)
 }
 
-fn creation(table: &TableName) -> String {
-    for_table(&without_schema(Functions::RemovedRows.declaration().sql), table).trim_end().to_owned()
+fn by_function(triggers: &[Trigger]) -> Vec<(Function, Vec<Trigger>)> {
+    let mut groups = Vec::new();
+    for function in Function::ALL {
+        let own: Vec<Trigger> = triggers.iter().copied().filter(|trigger| trigger.function() == function).collect();
+        if !own.is_empty() {
+            groups.push((function, own));
+        }
+    }
+    groups
 }
 
-/// The table works without its triggers, so a role that may not create them only gets a warning.
-fn guarded(owner: &str, statements: &str) -> String {
+/// Returns the statements that create or replace triggers, and give their functions to the table's owner.
+pub(super) fn install(table: &TableName, bodies: &Bodies, triggers: &[Trigger], since: Since) -> String {
+    let mut blocks = Vec::new();
+    for (function, triggers) in by_function(triggers) {
+        let body = dollar_quoted(&bodies.of(function, since));
+        let mut statements = vec![
+            format!("CREATE OR REPLACE FUNCTION {}", function.definition(table, &body)),
+            hand_over(&function.name(table)),
+        ];
+        if function == Function::Removal && since == Since::FirstPoll {
+            statements.push(SHOW_POLLERS.to_owned());
+        }
+        for trigger in triggers {
+            if trigger == Trigger::Order {
+                statements.push(trigger.drop(table));
+            }
+            statements.push(trigger.create(table));
+        }
+        blocks.push(as_far_as_allowed(table, function, &statements.join(";\n")));
+    }
+    if since == Since::FirstPoll {
+        blocks.push(drop_unused_functions());
+    }
+    blocks.join(";\n")
+}
+
+/// Lets the table's owner see which tables are polled.
+const SHOW_POLLERS: &str = "IF has_table_privilege(to_regclass('walpost.publisher'), 'SELECT WITH GRANT OPTION')
+    AND NOT has_any_column_privilege(table_owner, to_regclass('walpost.publisher'), 'SELECT') THEN
+    EXECUTE 'GRANT USAGE ON SCHEMA walpost TO ' || table_owner;
+    EXECUTE 'GRANT SELECT (source) ON walpost.publisher TO ' || table_owner;
+END IF";
+
+/// The new owner of a function needs CREATE on its schema, but only for that moment.
+fn hand_over(function: &str) -> String {
+    format!(
+        "IF lacks_create THEN EXECUTE 'GRANT CREATE ON SCHEMA walpost TO ' || table_owner; END IF;
+EXECUTE 'ALTER FUNCTION walpost.{function}() OWNER TO ' || table_owner;
+IF lacks_create THEN EXECUTE 'REVOKE CREATE ON SCHEMA walpost FROM ' || table_owner; END IF"
+    )
+}
+
+/// The table works without its triggers, so a role that may not create them only gets a warning. The owner of an
+/// existing function could change it, and so run code as any writer.
+fn as_far_as_allowed(table: &TableName, function: Function, statements: &str) -> String {
+    let name = function.name(table);
     let variables = format!(
-        "    table_owner oid := {owner};
-    other_role text := {};
-    timeout text := current_setting('lock_timeout');",
-        other_role("table_owner")
+        "    table_owner regrole := (SELECT relowner FROM pg_class WHERE oid = {});
+    lacks_create boolean := NOT has_schema_privilege(table_owner, 'walpost', 'CREATE');",
+        oid_of(table)
     );
     let body = format!(
-        "IF other_role IS NOT NULL THEN
-    RAISE WARNING '[poll_triggers_omitted] the outbox gets no triggers, because the role % could use them to act as \
-         its owner. walpost estimates removed rows instead', other_role;
-    RETURN;
+        "IF EXISTS (SELECT FROM pg_proc
+        WHERE proname = '{name}' AND pronamespace = to_regnamespace('walpost') AND proowner <> table_owner) THEN
+    RAISE insufficient_privilege USING MESSAGE = 'another role owns the function walpost.{name}';
 END IF;
-{statements}
+{statements};
 EXCEPTION WHEN insufficient_privilege THEN
-    RAISE WARNING '[poll_triggers_omitted] walpost will only estimate removed rows: %', SQLERRM"
+    RAISE WARNING '[poll_triggers_omitted] cannot add a trigger to the outbox: %', SQLERRM"
     );
     do_block(&variables, &body)
 }
 
-/// Says why a table with the default columns has no triggers.
-pub async fn omission(session: &Session, source: &PollSource) -> Result<Option<Finding>, Error> {
-    if NewTable::of(source).is_err() {
-        return Ok(None);
+fn dollar_quoted(body: &str) -> String {
+    let mut quote = "$function$".to_owned();
+    while body.contains(&quote) {
+        quote.insert(1, '_');
     }
-    let table = &source.outbox.table;
-    let query = format!("SELECT {} AS other_role WHERE {}", other_role(&owner_of(table)), lacks_triggers(table));
-    let Some(row) = session.query(&query, &[]).await?.pop() else { return Ok(None) };
-    let mut message = "the table has no triggers that record removed rows, so walpost estimates those".to_owned();
-    let mut hint = Hint::default();
-    match field::<Option<&str>>(&row, "other_role")? {
-        Some(role) => message += &format!(". They are omitted because the role {role} could run code through them"),
-        None => hint = Hint::new("to add them, ").append(Hint::as_owner("init --with-outbox")),
+    format!("{quote}{body}\n{quote}")
+}
+
+/// Returns the statement that drops the role's trigger functions that have lost their triggers.
+fn drop_unused_functions() -> String {
+    let statements = format!(
+        "FOR unused IN SELECT oid FROM pg_proc
+    WHERE pronamespace = to_regnamespace('walpost') AND proname ~ '{}'
+        AND pg_has_role(proowner, 'USAGE') AND has_schema_privilege(pronamespace, 'USAGE')
+        AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgfoid = pg_proc.oid)
+LOOP
+    EXECUTE 'DROP FUNCTION ' || unused;
+END LOOP",
+        Function::PATTERN
+    );
+    do_block("    unused regprocedure;", &statements)
+}
+
+/// Returns the statements that drop triggers, and the functions that only they use.
+pub(super) fn uninstall(table: &TableName, triggers: &[Trigger]) -> String {
+    let drops: Vec<String> = triggers.iter().map(|trigger| trigger.drop(table)).collect();
+    format!("{};\n{}", drops.join(";\n"), drop_unused_functions())
+}
+
+/// A table that has any of the triggers.
+#[derive(Debug, Clone)]
+pub struct TableWithTriggers {
+    /// Its name.
+    pub name: TableName,
+    /// Whether the role may act as its owner.
+    pub is_owned: bool,
+}
+
+impl TableWithTriggers {
+    /// Lists those of the database.
+    pub async fn all(session: &Session) -> Result<Vec<Self>, Error> {
+        let query = format!(
+            "SELECT DISTINCT nspname::text AS schema, relname::text AS name, pg_has_role(relowner, 'USAGE') AS is_owned
+             FROM pg_trigger JOIN pg_class ON pg_class.oid = tgrelid JOIN pg_namespace ON pg_namespace.oid = relnamespace
+             WHERE tgname IN ({}) AND tgparentid = 0",
+            Trigger::names()
+        );
+        let mut tables = Vec::new();
+        for row in session.query(&query, &[]).await? {
+            tables.push(Self { name: table_name(&row, "schema", "name")?, is_owned: field(&row, "is_owned")? });
+        }
+        Ok(tables)
     }
-    Ok(Some(Finding::note(codes::POLL_TRIGGERS_OMITTED, subject_of(table), message, hint)))
+
+    /// Returns the statements by which the table's owner drops the triggers.
+    #[must_use]
+    pub fn drop_sql(&self) -> String {
+        Trigger::ALL.map(|trigger| trigger.drop(&self.name)).join("; ")
+    }
+
+    /// Drops the triggers and their functions.
+    ///
+    /// # Errors
+    /// A transaction has used the table for half a second. Writers queue behind the waiting lock.
+    pub async fn drop_triggers(&self, session: &Session) -> Result<(), Error> {
+        let statements = format!(
+            "SET LOCAL lock_timeout = 500; LOCK {} IN ACCESS EXCLUSIVE MODE; {}",
+            quote_table(&self.name),
+            uninstall(&self.name, &Trigger::ALL)
+        );
+        session.visit(&statements, drop).await
+    }
 }

@@ -145,13 +145,8 @@ pub(super) fn starter(request: &Request<'_>, chosen: Option<NewLayout>) -> Draft
     unique_id(&mut draft, request);
     draft.comment("To write an event, run:");
     draft.comment(&format!("INSERT INTO outbox ({columns}, payload) VALUES ('order', '42', 'OrderPlaced', '{{}}');"));
-    match layout {
-        NewLayout::Debezium if request.is_polling => {
-            draft.section("[poll.columns]", "Poll mode adds this column, which gives the order of the rows.");
-            draft.key("id", poll::OWN_ID);
-        }
-        NewLayout::Walpost if request.is_polling => poll::due_column(&mut draft, "due_at"),
-        _ => {}
+    if layout == NewLayout::Walpost && request.is_polling {
+        poll::due_column(&mut draft, "due_at");
     }
     retention(&mut draft);
     draft

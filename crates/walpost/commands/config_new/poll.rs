@@ -2,6 +2,7 @@
 
 use walpost_core::connect::postgres_text::Kind;
 use walpost_postgres::objects::outboxes::REFERENCE_COLUMNS;
+use walpost_postgres::poll::Options;
 use walpost_postgres::set_up::reference_table;
 
 use super::draft::{Draft, listed};
@@ -15,15 +16,12 @@ use crate::operations::rows::tables::is_timestamp;
 /// The relay's columns that a table may already have.
 pub(super) const OWN_COLUMNS: [&str; 4] = ["attempt_count", "next_attempt_at", "last_error", "claim_token"];
 
-/// The column that gives the order of the rows, if the table has none.
-pub(super) const OWN_ID: &str = "walpost_id";
-
 /// Returns whether the table has Debezium's columns, and beside them only those that poll mode has added.
 pub(super) fn is_debezium_table(facts: &Facts) -> bool {
     let reference = reference_table().columns;
     let Some(others) = facts.table.columns.strip_prefix(reference.as_slice()) else { return false };
-    let is_own = |name: &str| [OWN_ID, "status", "sent_at"].contains(&name) || OWN_COLUMNS.contains(&name);
-    facts.serial.as_deref() == Some(OWN_ID) && others.iter().all(|column| is_own(&column.name))
+    let is_own = |name: &str| [Options::OWN_ID, "status", "sent_at"].contains(&name) || OWN_COLUMNS.contains(&name);
+    facts.serial.as_deref() == Some(Options::OWN_ID) && others.iter().all(|column| is_own(&column.name))
 }
 
 /// Returns the column for due times that walpost has added to a table that it has polled.
@@ -49,7 +47,7 @@ pub(super) fn write(draft: &mut Draft, outbox: &Outbox<'_>, question: Option<&st
     let facts = outbox.facts;
     if is_debezium_table(facts) {
         draft.section("[poll.columns]", "");
-        return draft.key("id", OWN_ID);
+        return draft.key("id", Options::OWN_ID);
     }
     let is_own_table = outbox.mapping.layout.is_some() && question.is_none();
     match own_due_column(facts) {
@@ -133,19 +131,14 @@ fn free_name(facts: &Facts, name: &str) -> String {
     if facts.kind(name).is_some() { format!("walpost_{name}") } else { name.to_owned() }
 }
 
+/// The table's own ID never serves, even if a sequence fills it. A writer draws it before its commit, and walpost must
+/// not change it.
 fn id(draft: &mut Draft, outbox: &Outbox<'_>) {
     let facts = outbox.facts;
-    if let Some(serial) = &facts.serial {
-        return draft.key("id", serial);
+    if facts.has_rows && facts.serial.is_none() && outbox.time_column().is_none() {
+        draft.check("no timestamp column orders the existing rows, so let the previous relay publish them first.");
     }
-
-    let mut text =
-        "no column comes from a sequence. `walpost init` adds this one, which rewrites the table.".to_owned();
-    if facts.has_rows && outbox.time_column().is_none() {
-        text += " No timestamp column orders the existing rows, so let the previous relay publish them first.";
-    }
-    draft.check(&text);
-    draft.key("id", OWN_ID);
+    draft.key("id", Options::OWN_ID);
 }
 
 /// The values of `[poll.statuses]`.

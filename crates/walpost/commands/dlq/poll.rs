@@ -24,7 +24,6 @@ use crate::exit::CommandError;
 use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::history::{self, Audit};
-use crate::operations::reconfiguring::removals;
 use crate::operations::rows::dead_letters::reason_of_polled;
 use crate::operations::setting_up::polled::{Polled, keeps_order, require_wal};
 use crate::output;
@@ -57,12 +56,11 @@ pub(super) async fn delete(
     let name = &table.outbox().table;
     let oid = repair::outbox(sql, name).await?.map_or(0, |outbox| outbox.id);
     let blocking = table.blocking(sql, filter).await?;
-    let ids: Vec<i64> = blocking.iter().map(|row| row.id).collect();
     let event_ids = blocking.into_iter().filter_map(|row| row.event_id);
     let rows: Vec<DroppedRow> = event_ids.map(|id| DroppedRow::deleted(oid, name, id, is_erased)).collect();
     drop_owner(settings).record(sql, &rows).await?;
     let recorder = entry.recorder(sql, oid).await?;
-    Ok(removals::excusing(sql, table, &ids, table.drop_and_record(sql, filter, &recorder)).await?)
+    Ok(table.drop_and_record(sql, filter, &recorder).await?)
 }
 
 /// One line of `dlq list --json`. The fields mean the same as in WAL mode.

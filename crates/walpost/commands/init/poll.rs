@@ -6,12 +6,12 @@ use walpost_core::diagnostics::finding::Severity;
 use walpost_postgres::admin::inspect::unique_indexes::was_polled;
 use walpost_postgres::client::sql;
 use walpost_postgres::objects::{Object, RelayTable};
-use walpost_postgres::set_up::{Batch, Caller, PollSource, script, triggers};
+use walpost_postgres::set_up::{Batch, Caller, script};
 
 use super::{Progress, Run, repair};
 use crate::checks;
 use crate::operations::error::{SetupError, refuse_errors};
-use crate::operations::reconfiguring::{destination, removals, switch};
+use crate::operations::reconfiguring::{destination, switch};
 use crate::operations::rows::origin;
 use crate::operations::setting_up::polled::{Inspected, Polled, require_wal};
 use crate::operations::setting_up::setup::{Newness, refuse_foreign_code};
@@ -46,13 +46,8 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
     }
     refuse_errors(&plan.missing_privileges)?;
     repair::say_if_set_up(&sql, polled.settings, &plan, run).await?;
-    let has_steps = plan.changes_anything();
     steps::apply(polled, &sql, plan.steps, extras).await?;
     let mut planned = plan.findings;
-    if has_steps || extras.with_outbox {
-        let source = PollSource { outbox: polled.outbox.clone(), options: polled.options.clone() };
-        planned.extend(triggers::omission(&sql, &source).await?);
-    }
     let is_for_other_role = extras.grant_to.as_deref().is_some_and(|role| role != polled.settings.connection().user());
     if is_for_other_role && !plan.missing_relay_privileges.is_empty() {
         problems::print(&planned, "note", output::report_problem);
@@ -68,7 +63,6 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
     // A replay may come before the first start.
     if let Some(table) = switch::polled_table(&sql, polled.settings, polled.outbox).await? {
         switch::inherit_drops(&sql, polled.settings, &table).await?;
-        removals::update_watched_rows(&sql, &table).await?;
     }
     Ok(Progress::Complete)
 }

@@ -36,6 +36,13 @@ choice! {
     }
 }
 
+choice! {
+    pub(in crate::config) enum UnsentDeletes ("`\"refuse\"` or `\"allow\"`") {
+        Refuse = "refuse",
+        Allow = "allow",
+    }
+}
+
 section! {
     /// How the relay polls with `source.mode = "poll"`. WAL mode ignores this section. All instances that poll a table
     /// must have the same `ordering`, `columns.id` and `columns.status`. See `docs/polling.md`.
@@ -46,6 +53,13 @@ section! {
         /// - `none`: instances claim single rows, and a failed row blocks nothing. This writes each row twice, so it is
         ///   slower.
         ordering: Ordering = Ordering::Key, "\"none\"" | "\"key\"";
+        /// Whether a trigger gives rows their IDs in the order of their commits. Turn it off only if your writers lock
+        /// each key before they insert its event. Run `walpost init` after a change.
+        order_at_commit: bool = true, "false" | "true";
+        /// What happens when the application deletes a row that is not published yet. With `refuse`, a trigger fails
+        /// the statement. With `allow`, the event is lost. By default, walpost refuses, but asks first if something
+        /// already deletes from an existing table. Run `walpost init` after a change.
+        unsent_deletes: Option<UnsentDeletes> = None, "\"allow\"" | "\"refuse\"";
         /// What happens to a published row: `mark` sets its status to sent, and `delete` deletes it. Deleting is
         /// faster, but leaves nothing for `walpost reconcile` to compare.
         after_publish: AfterPublish = AfterPublish::Mark, "\"delete\"" | "\"mark\"";
@@ -70,7 +84,8 @@ section! {
         due_column: Option<Text> = None, "\"due_at\"" | "\"scheduled_for\"";
         /// The names of an existing table's state columns: `id`, `status`, `attempt_count`, `next_attempt_at`,
         /// `last_error`, `sent_at` and `claim_token`. Each defaults to its key, and `walpost init` adds the missing
-        /// ones. `status` may also name a boolean or a timestamp that is set once a row is published.
+        /// ones. With the layout `debezium`, `id` defaults to `walpost_id`, unless the table's `id` is an integer.
+        /// `status` may also name a boolean or a timestamp that is set once a row is published.
         columns: Properties<true> = Properties::default(), "{ id = \"position\" }" | "{ id = \"id\" }";
         /// The values of an existing status column: `pending`, `processing`, `sent` and `dead`. Each defaults to its
         /// key. They must differ, except that `processing` may equal `pending`.

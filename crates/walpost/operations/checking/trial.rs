@@ -403,7 +403,7 @@ pub(crate) fn constant_headers(settings: &Settings) -> Vec<Finding> {
 
 /// Returns the column whose index can find the newest rows.
 fn newest_first_by<'a>(settings: &'a Settings, outbox: &'a Outbox, shape: &'a Table) -> Option<&'a str> {
-    let id = settings.poll().columns.id.as_str();
+    let id = settings.poll().id_of(shape);
     let is_polled = settings.is_polling() && shape.kind_of(id).is_some_and(|kind| kind.is_integer());
     if is_polled { Some(id) } else { tables::time_column(settings, outbox, shape, None).unwrap_or_default() }
 }

@@ -16,7 +16,6 @@ use crate::config::Settings;
 use crate::config::settings::Retention;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
-use crate::operations::reconfiguring::removals;
 use crate::operations::rows::discarded::Expiring;
 use crate::operations::rows::tables;
 use crate::operations::setting_up::polled::Polled;
@@ -77,7 +76,6 @@ impl PolledTarget {
         recorder: DeleteRecorder,
         mut report: impl FnMut(u64),
     ) -> Result<u64, SetupError> {
-        removals::update_watched_rows(&self.sql, &self.table).await?;
         let mut pruning = self.table.pruning(&self.sql, self.cutoff).recorded_by(recorder);
         let mut rows = 0;
         while let Some(batch) = pruning.delete(retention.batch_rows, self.archive.is_some()).await? {

@@ -51,8 +51,3 @@ pub(in crate::operations) async fn previous(
     let outboxes: Vec<String> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
     current(settings).previous(sql, &outboxes).await
 }
-
-/// Returns whether the relay last published in WAL mode.
-pub(super) async fn has_streamed(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
-    Ok(previous(sql, settings).await?.is_some_and(|previous| previous.slot().is_some()))
-}

@@ -20,7 +20,6 @@ use walpost_postgres::retention::other_relays;
 
 use super::profile::Profile;
 use super::publisher::{current, previous, readable_topic, source};
-use super::removals::{self, Counters};
 use crate::backends::dlq::drop_owner;
 use crate::config::Settings;
 use crate::operations::error::SetupError;
@@ -54,13 +53,7 @@ pub(super) async fn adopt(
     settings: &Settings,
     walsender: Option<u32>,
 ) -> Result<(), PostgresError> {
-    let has_polled = previous(sql, settings).await?.is_some_and(|previous| previous.slot().is_none());
-    current(settings).store(sql, walsender).await?;
-    let Some(polled) = Polled::of(settings) else { return Ok(()) };
-    if let Some(table) = polled_table(sql, settings, polled.outbox).await? {
-        removals::store_delete_limit(sql, settings, &table, has_polled).await?;
-    }
-    Counters::advance(sql, polled, has_polled).await
+    current(settings).store(sql, walsender).await
 }
 
 /// Returns the profiles of the other relays in WAL mode.

@@ -2,6 +2,7 @@
 
 use walpost_core::rows::Sequence;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::Time;
@@ -46,7 +47,7 @@ pub(crate) async fn by_columns(
     query: &RowQuery,
 ) -> Result<Vec<Order>, PostgresError> {
     let serial = match settings.is_polling() {
-        true => Some(settings.poll().columns.id.clone()),
+        true => table_shape(sql, &query.table.name).await?.map(|shape| settings.poll().id_of(&shape).to_owned()),
         false => query.serial_column(sql).await?,
     };
     Ok(match (serial, &query.table.time) {

@@ -15,7 +15,8 @@ use walpost_postgres::client::sql;
 use walpost_postgres::objects::Object;
 use walpost_postgres::poll::join::{Conflict, Running, SharedSettings, profiles, records_settings};
 use walpost_postgres::poll::{Options, PolledTable};
-use walpost_postgres::set_up::{self, Action, Batch, Caller, Facts, Plan, Source, Step};
+use walpost_postgres::set_up::triggers::state::Triggers;
+use walpost_postgres::set_up::{self, Action, Batch, Caller, Facts, Plan, PollSource, Source, Step};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
@@ -64,8 +65,8 @@ impl<'a> Polled<'a> {
         let Some(table) = facts.table(&self.outbox.table) else {
             return Ok(Inspected { table: None, plan: set_up::plan(&wanted, &facts) });
         };
-        let lacks_id = table.kind_of(&self.options.columns.id).is_none();
-        if lacks_id && let Source::Poll(source) = &mut wanted.source {
+        let lacks_id = table.kind_of(self.options.id_of(table)).is_none();
+        if let Source::Poll(source) = &mut wanted.source {
             let time = tables::time_column(self.settings, self.outbox, table, None).unwrap_or_default();
             source.options.order_column = time.map(str::to_owned);
         }
@@ -108,6 +109,12 @@ impl<'a> Polled<'a> {
         let shape = inspected.table.as_ref()?;
         let time = tables::time_column(self.settings, self.outbox, shape, None).unwrap_or_default();
         Some(PolledTable::new(self.outbox.clone(), self.options.clone(), shape.clone(), time))
+    }
+
+    /// Reads the state of the table's triggers.
+    pub(crate) async fn triggers(self, sql: &sql::Session, table: &PolledTable) -> Result<Triggers, PostgresError> {
+        let source = PollSource { outbox: self.outbox.clone(), options: self.options.clone() };
+        Triggers::read(sql, &source, table.shape()).await
     }
 
     pub(crate) fn shared_settings(self, table: &PolledTable) -> SharedSettings {

@@ -21,7 +21,6 @@ use walpost_postgres::poll::{PolledTable, Reader, Sweep};
 
 use super::membership::Membership;
 use super::topics::Topics;
-use super::watcher::Watcher;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
@@ -122,7 +121,6 @@ impl Worker {
         let shared = Rc::clone(&self.shared);
         let Shared { table, membership, topics, held, .. } = &*shared;
         let mut unreleased = RejectedRows::default();
-        let mut watcher = Watcher::default();
         while let Some(request) = requests.recv().await {
             let response = match request {
                 Request::Lease(released) => {
@@ -149,11 +147,9 @@ impl Worker {
                 }
                 Request::Write(outcomes) => {
                     let work = async |sql: &Session| {
-                        watcher.before_write(sql, table, &outcomes).await;
                         let mut updated = held.borrow().clone();
                         let written = updated.write(table, sql, &outcomes).await.map_err(write_failure)?;
                         held.replace(updated);
-                        watcher.after_write(sql, table, &outcomes, &written).await;
                         Ok(written)
                     };
                     let written = self.attempt(work).await;
@@ -163,14 +159,11 @@ impl Worker {
                     let work = async |sql: &Session| {
                         let waiting = held.borrow().clone();
                         if !waiting.is_empty() {
-                            watcher.before_write(sql, table, &waiting.outcomes()).await;
                             let (remaining, written) = waiting.retry(table, sql).await.map_err(write_failure)?;
                             held.replace(remaining);
                             let _ = responses.send(Response::Retried(waiting.outcomes(), written));
                         }
-                        let sweep = table.sweep_except(sql, &mut unreleased).await?;
-                        watcher.after_sweep(sql, table, &sweep).await;
-                        Ok(sweep)
+                        Ok(table.sweep_except(sql, &mut unreleased).await?)
                     };
                     Response::Swept(self.attempt(work).await)
                 }

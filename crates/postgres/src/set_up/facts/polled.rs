@@ -7,13 +7,14 @@ use crate::admin::inspect::{self, Table};
 use crate::catalog_sql::oid_of;
 use crate::catalog_sql::published_tables;
 use crate::client::error::Error;
-use crate::client::identifier::{quote_identifier, quote_literal};
+use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{Session, field, table_name};
 use crate::own_records::erased::may_read;
 use crate::poll::sql::{Sql, with_partitions};
 use crate::poll::{self, Options, Statuses};
 use crate::set_up::access::foreign_code::{self, ForeignCode, Part};
-use crate::set_up::{Caller, PollSource, triggers};
+use crate::set_up::triggers::state::Triggers;
+use crate::set_up::{Caller, PollSource};
 
 /// The SQLSTATE class of a value that its type rejects.
 const DATA_EXCEPTION: &str = "22";
@@ -41,8 +42,15 @@ pub(crate) struct PolledFacts {
     pub(crate) unfit_indexes: Vec<&'static str>,
     /// Whether an instance may be running that needs other indexes. It is read only if some are unfit.
     pub(crate) has_other_instance: bool,
-    /// Whether it lacks the triggers that record removed rows, and can have them. It is read only for an operator.
-    pub(crate) may_get_triggers: bool,
+    /// The state of walpost's triggers. It is read only for an operator.
+    pub(crate) triggers: Option<Triggers>,
+    /// Whether an interrupted setup has added the ID column, and left rows without their numbers.
+    pub(crate) has_unnumbered_rows: bool,
+    /// Another column than the ID that a sequence fills in the order of the inserts.
+    pub(crate) plain_serial: Option<String>,
+    pub(crate) has_update_trigger: bool,
+    /// Whether the ID's sequence starts above 1, as it does if setup has reserved numbers for the existing rows.
+    has_reserved_ids: bool,
     /// The partitions that hold rows, at any depth. They are read only for an operator.
     pub(crate) partitions: Vec<TableName>,
     /// The code of other roles that an administrator's statements could run. It is read only for an operator.
@@ -106,7 +114,7 @@ impl PolledFacts {
         if caller == Caller::Operator {
             facts.foreign_code = foreign_code::of_outbox(session, table).await?;
             facts.partitions = partitions(session, table).await?;
-            facts.may_get_triggers = triggers::may_be_added(session, table).await?;
+            facts.triggers = Some(Triggers::read(session, source, shape).await?);
             facts.read_unfit_indexes(session, &Sql::new(&source.outbox, options, Some(shape))).await?;
         }
         // Testing a status runs the column's constraints.
@@ -119,6 +127,17 @@ impl PolledFacts {
             indexes(session, table, &columns.id),
             facts.read_settings(session, table, options),
         )?;
+        // The index is built once all rows have their numbers.
+        let has_id_index =
+            facts.indexes.iter().any(|index| index.table == *table && index.is_valid && index.starts_with_id);
+        if caller == Caller::Operator && facts.has_reserved_ids && !has_id_index && shape.is_owned {
+            let query = format!(
+                "SELECT EXISTS (SELECT FROM {} WHERE {} = 0)",
+                quote_table(table),
+                quote_identifier(&columns.id)
+            );
+            facts.has_unnumbered_rows = session.query_value(&query, &[]).await?;
+        }
         Ok(facts)
     }
 
@@ -149,26 +168,31 @@ impl PolledFacts {
 
     async fn read_settings(&mut self, session: &Session, table: &TableName, options: &Options) -> Result<(), Error> {
         let query = format!(
-            "SELECT has_schema_privilege(relnamespace, 'USAGE')
+            "WITH sequences AS (
+                 SELECT attname::text AS name, pg_sequence.*, attidentity <> '' OR atthasdef AS fills_column
+                 FROM pg_depend
+                 JOIN pg_sequence ON seqrelid = objid
+                 JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
+                 WHERE refclassid = 'pg_class'::regclass AND refobjid = {oid})
+             SELECT has_schema_privilege(relnamespace, 'USAGE')
                         AND has_table_privilege(oid, 'SELECT')
                         AND has_any_column_privilege(oid, 'UPDATE')
                         AND (NOT $1 OR has_table_privilege(oid, 'DELETE')) AS may_poll,
                     row_security_active(oid) AS has_row_security,
                     relkind = 'r' AND coalesce(reloptions::text, '') !~ 'autovacuum_vacuum_' AS has_default_autovacuum,
-                    EXISTS (SELECT FROM pg_depend
-                            JOIN pg_sequence ON seqrelid = objid
-                            JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
-                            WHERE refclassid = 'pg_class'::regclass AND refobjid = outbox.oid AND attname::text = $2
-                                AND (attidentity <> '' OR atthasdef)) AS has_id_sequence,
-                    (SELECT seqrelid::regclass::text
-                     FROM pg_depend
-                     JOIN pg_sequence ON seqrelid = objid
-                     JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
-                     WHERE refobjid = outbox.oid AND attname::text = $2 AND seqcache > 1
-                     LIMIT 1) AS cached_sequence
+                    EXISTS (SELECT FROM sequences WHERE name = $2 AND fills_column) AS has_id_sequence,
+                    (SELECT seqrelid::regclass::text FROM sequences WHERE name = $2 AND seqcache > 1 LIMIT 1)
+                        AS cached_sequence,
+                    EXISTS (SELECT FROM sequences WHERE name = $2 AND seqstart > 1) AS has_reserved_ids,
+                    (SELECT min(name) FROM sequences
+                     WHERE name <> $2 AND fills_column AND seqincrement = 1 AND seqcache = 1 AND NOT seqcycle)
+                        AS plain_serial,
+                    EXISTS (SELECT FROM pg_trigger WHERE tgrelid IN ({tables}) AND NOT tgisinternal AND tgtype & 16 = 16)
+                        AS has_update_trigger
              FROM pg_class AS outbox
-             WHERE oid = {}",
-            oid_of(table)
+             WHERE oid = {oid}",
+            tables = with_partitions(table),
+            oid = oid_of(table)
         );
         let row = session.query_one(&query, &[&options.deletes, &options.columns.id]).await?;
         self.may_poll = field(&row, "may_poll")?;
@@ -176,11 +200,14 @@ impl PolledFacts {
         self.has_default_autovacuum = field(&row, "has_default_autovacuum")?;
         self.has_id_sequence = field(&row, "has_id_sequence")?;
         self.cached_sequence = field(&row, "cached_sequence")?;
+        self.has_reserved_ids = field(&row, "has_reserved_ids")?;
+        self.plain_serial = field(&row, "plain_serial")?;
+        self.has_update_trigger = field(&row, "has_update_trigger")?;
         Ok(())
     }
 }
 
-async fn was_polled(session: &Session, table: &TableName) -> Result<bool, Error> {
+pub(in crate::set_up) async fn was_polled(session: &Session, table: &TableName) -> Result<bool, Error> {
     let evidence = match may_read(session, "lease").await? {
         None => return Ok(false),
         Some(true) => format!("walpost.lease WHERE outbox = {}", quote_literal(&table.to_string())),

@@ -5,9 +5,8 @@ use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 
-use super::ownership::hand_over;
 use super::{Planner, Runner};
-use crate::client::identifier::{do_block, quote_identifier, quote_literal};
+use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::objects::functions::enqueue_name;
 use crate::objects::{Functions, Object, without_schema};
 use crate::set_up::enqueue::{self, Columns};
@@ -151,16 +150,6 @@ impl Planner<'_> {
         }
         let targets = enqueue::signatures(name).map(|signature| format!("FUNCTION {signature}"));
         self.add_with_owner(step, self.ownership.recipient_of_functions(table), &targets);
-    }
-
-    /// Gives away the trigger function that the step of a new polled table has created.
-    pub(super) fn hand_over_trigger_function(&mut self, recipient: &str) {
-        let functions = Functions::RemovedRows;
-        let step = hand_over(Object::Functions(functions), recipient, &targets_of(functions));
-        // That step omits the function if another role owns a table that it uses.
-        let if_created =
-            format!("IF to_regproc('walpost.{}') IS NOT NULL THEN\n    {};\nEND IF", functions.name(), step.sql);
-        self.add(Step { sql: do_block("", &if_created), ..step });
     }
 }
 

@@ -138,7 +138,7 @@ impl Planner<'_> {
     }
 }
 
-pub(super) fn hand_over(object: Object, recipient: &str, targets: &[String]) -> Step {
+fn hand_over(object: Object, recipient: &str, targets: &[String]) -> Step {
     let role = quote_identifier(recipient);
     let statements: Vec<String> = targets.iter().map(|target| format!("ALTER {target} OWNER TO {role}")).collect();
     let description = format!("hands it over to the application's owner \"{recipient}\"");

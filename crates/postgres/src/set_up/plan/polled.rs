@@ -14,15 +14,15 @@ use walpost_core::problem::hint::{Hint, role_argument};
 use walpost_core::router::outbox::Outbox;
 
 use super::privileges::with_url_of;
-use super::{Plan, Planner, subject_of};
+use super::{Plan, Planner, Runner, subject_of};
 use crate::admin::inspect::Table;
 use crate::client::identifier::{quote_identifier, quote_table};
-use crate::objects::{Functions, Object};
+use crate::objects::Object;
 use crate::poll::Options;
 use crate::set_up::facts::polled::PolledFacts;
 use crate::set_up::polled_table::{AUTOVACUUM, NewTable};
 use crate::set_up::step::{Execution, Lock};
-use crate::set_up::{Action, PollSource, Source, Step, triggers};
+use crate::set_up::{Action, Caller, PollSource, Source, Step, triggers};
 
 /// The plan for an existing table.
 struct TablePlanner<'a> {
@@ -55,24 +55,31 @@ impl Planner<'_> {
         }
     }
 
-    /// Adds the triggers to a table of the short migration, if the operator asks for the outbox that setup would
-    /// create.
-    pub(super) fn removal_triggers(&mut self) {
+    /// Plans the table's triggers. They come last, because they need its columns, its index on the ID and its owner.
+    pub(super) fn triggers(&mut self) {
         let Source::Poll(source) = &self.wanted.source else { return };
-        // Their function outlives triggers that a migration tool has dropped.
-        let had_triggers = !self.facts.is_assumed && self.facts.has_functions(Functions::RemovedRows);
-        if !(self.wanted.with_outbox || had_triggers) || NewTable::of(source).is_err() {
-            return;
-        }
         let table = &source.outbox.table;
-        let description = format!("adds the triggers that record the removal of unsent rows from {table}");
-        let sql = triggers::for_existing_table(table);
-        let step = Step::new(Action::Alter, Object::Outbox(table.clone()), description, &sql).optional();
-        let is_owned = self.facts.table(table).is_some_and(|table| table.is_owned);
+        let step = |description: &str, sql: &str| {
+            Step::new(Action::Alter, Object::Outbox(table.clone()), description, sql).optional()
+        };
+        let description = "adds the triggers that keep the commit order, and protect unsent rows";
         if self.facts.is_assumed {
-            self.add(step);
-        } else if is_owned && self.facts.polled.as_ref().is_some_and(|facts| facts.may_get_triggers) {
-            self.add(step.executed(Execution::Locked(table.clone(), Lock::Writers)));
+            if let Ok(kind) = NewTable::of(source) {
+                self.add(step(description, &triggers::for_earlier_table(source, kind)));
+            }
+        } else if self.plan.creates(&Object::Outbox(table.clone())) && self.wanted.caller == Caller::Operator {
+            self.add(step(description, &triggers::for_new_table(source)));
+        } else if let Some(state) = self.facts.polled.as_ref().and_then(|facts| facts.triggers.as_ref()) {
+            let is_owned = self.facts.table(table).is_some_and(|table| table.is_owned);
+            let may_change = (is_owned && self.with_optional) || self.runner == Runner::Administrator;
+            self.plan.is_unfinished |= state.stay_incomplete();
+            for (description, sql) in state.changes() {
+                if may_change {
+                    self.add(step(&description, &sql).executed(Execution::Locked(table.clone(), Lock::Writers)));
+                } else {
+                    self.plan.is_unfinished = true;
+                }
+            }
         }
     }
 
@@ -82,17 +89,11 @@ impl Planner<'_> {
             Ok(new_table) => new_table.sql(source),
             Err(error) => return self.report(*error),
         };
-        let recipient = self.ownership.recipient_of_outbox(table);
-        let function = self.facts.schema.function(Functions::RemovedRows.name());
-        // A migration cannot know whether the table is new, so it adds the triggers in a later step.
-        if !self.facts.is_assumed {
-            sql += &format!(";\n{}", triggers::for_new_table(table, recipient));
+        // Only this step of a migration knows that the table is new.
+        if self.facts.is_assumed {
+            sql += &format!(";\n{}", triggers::for_new_table(source));
         }
-        self.create_outbox(table, " with its indexes", &sql, recipient);
-        let creates_function = function.is_none() && self.facts.schema.may_create;
-        if let Some(recipient) = self.ownership.recipient_of_functions(table).filter(|_| creates_function) {
-            self.hand_over_trigger_function(recipient);
-        }
+        self.create_outbox(table, " with its indexes", &sql, self.ownership.recipient_of_outbox(table));
     }
 }
 
@@ -107,6 +108,7 @@ impl TablePlanner<'_> {
             );
         }
         self.check_lost_state();
+        self.id_column();
         self.columns();
         self.check_sent_rows();
         self.check_replica_identity();

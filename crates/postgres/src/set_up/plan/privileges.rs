@@ -89,7 +89,7 @@ impl<'a> Planner<'a> {
                 tables.push(&enqueue.outbox.table);
             }
         }
-        if self.hands_over(Functions::RemovedRows) || self.hands_over(Functions::Partitions) {
+        if self.hands_over(Functions::Partitions) {
             tables.extend(self.wanted.outboxes().iter().filter(|table| self.facts.table(table).is_none()));
         }
         tables.into_iter().filter_map(|table| self.ownership.caller_of_functions(table)).collect()
@@ -97,21 +97,9 @@ impl<'a> Planner<'a> {
 
     /// Grants one of several services only what its own functions need.
     fn admit_caller(&mut self, name: &str) {
-        let role = quote_identifier(name);
-        let mut statements = Vec::new();
         if !self.ownership.creates_in_own_schema(name) {
-            statements.push(format!("GRANT USAGE ON SCHEMA walpost TO {role} WITH GRANT OPTION"));
-        }
-        for functions in Functions::ALL.into_iter().filter(|functions| self.hands_over(*functions)) {
-            for (privileges, table) in functions.declaration().owner_needs {
-                if self.will_have(*table) {
-                    statements.push(format!("GRANT {privileges} ON walpost.{} TO {role}", table.name()));
-                }
-            }
-        }
-        if !statements.is_empty() {
-            let description = format!("lets the role \"{name}\" use the functions of its outbox");
-            self.add(grant(name, &description, &statements.join(";\n")));
+            let sql = format!("GRANT USAGE ON SCHEMA walpost TO {} WITH GRANT OPTION", quote_identifier(name));
+            self.add(grant(name, &format!("lets the role \"{name}\" use the functions of its outbox"), &sql));
         }
     }
 

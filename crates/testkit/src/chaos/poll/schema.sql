@@ -29,14 +29,14 @@ BEGIN
         PERFORM set_config('walpost.max_event_bytes', '2000000', true);
         padding := jsonb_build_object('padding', repeat('x', 1100000));
     END IF;
-    message := walpost.enqueue(aggregate, key, kind, payload || padding, not_before => not_before, lock_key => true);
+    message := walpost.enqueue(aggregate, key, kind, payload || padding, not_before => not_before);
     IF kind = 'IllegalTopic' THEN
         -- walpost.enqueue would reject this type.
         aggregate := 'not a topic';
         UPDATE outbox SET aggregate_type = aggregate WHERE message_id = message;
     END IF;
-    -- The counter's row lock makes the sequence follow commit order. It is taken after the row has its id, so that only
-    -- lock_key keeps the ids in the same order.
+    -- The counter's row lock makes the sequence follow commit order. It is taken after the row has its id, as by an ORM
+    -- that flushes its inserts first, so only walpost's trigger keeps the ids in the same order.
     INSERT INTO counter VALUES (aggregate, key, 1)
         ON CONFLICT (aggregate_type, aggregate_id) DO UPDATE SET seq = counter.seq + 1 RETURNING seq INTO number;
     INSERT INTO event VALUES (message, aggregate, key, kind, number, payload, now(), not_before);
@@ -53,6 +53,6 @@ BEGIN
 END
 $$;
 
-CREATE TRIGGER record_failure AFTER UPDATE ON outbox FOR EACH ROW
+CREATE TRIGGER record_failure AFTER UPDATE OF status, attempt_count ON outbox FOR EACH ROW
     WHEN (NEW.attempt_count > OLD.attempt_count OR (NEW.status = 'dead' AND OLD.status <> 'dead'))
     EXECUTE FUNCTION record_failure();

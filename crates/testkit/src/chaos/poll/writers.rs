@@ -1,4 +1,6 @@
 //! Writes events with `walpost.enqueue`: concurrently, on hot and cold keys, and with some rollbacks.
+//!
+//! Each event is inserted before its key is locked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

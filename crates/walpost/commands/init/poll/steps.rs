@@ -96,8 +96,7 @@ async fn apply_patiently(
         };
         let Err(error) = result else { return Ok(true) };
         match error.sqlstate() {
-            // A step that blocks writers has a timeout for its lock.
-            Some(QUERY_CANCELED) if batch.may_scan() && (has_given_way.get() || !batch.blocks_writers()) => {
+            Some(QUERY_CANCELED) if batch.may_scan() => {
                 // Otherwise an operator has canceled it.
                 if !has_given_way.get() {
                     return Err(explain(batch, error));

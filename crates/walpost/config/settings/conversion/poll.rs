@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use walpost_core::port::Window;
-use walpost_postgres::poll::{Columns, Options, Statuses};
+use walpost_postgres::poll::{Columns, Options, Statuses, UnsentDeletes};
 
 use super::super::{DeadLetter, Limits, Retry};
-use super::Conversion;
+use super::{Conversion, pairs};
 use crate::config::field::Field;
-use crate::config::raw::poll::{AfterPublish, Mode, Ordering};
+use crate::config::raw::poll::{AfterPublish, Layout, Mode, Ordering};
 use crate::config::raw::{self, DlqStoreChoice, StoreKind};
 use crate::config::settings::destination::Destination;
 use crate::config::table_name::MAX_NAME_BYTES;
@@ -39,6 +39,13 @@ impl Conversion<'_> {
         let idle_interval = self.millis(&section.idle_interval_ms, 1, 60_000);
         let batch_rows = section.batch_rows.value.map(|rows| self.count(&section.batch_rows, rows));
         let max_attempts = section.max_attempts.value.map(|attempts| self.count(&section.max_attempts, attempts));
+        // Debezium's `id` is a UUID.
+        let is_debezium = file.outboxes.iter().any(|outbox| outbox.layout.value == Some(Layout::Debezium));
+        let names_id = pairs(&section.columns.value.0).any(|(key, _)| key == "id");
+        if file.source.mode.value == Mode::Poll && is_debezium && !names_id {
+            Options::OWN_ID.clone_into(&mut options.columns.id);
+            options.prefers_integer_id = true;
+        }
         let (columns, statuses) = (&mut options.columns, &mut options.statuses);
         let names = [
             ("id", &mut columns.id),
@@ -60,6 +67,11 @@ impl Conversion<'_> {
         options.ignored_statuses = self.ignored_statuses(&section.ignored_statuses, &options.statuses);
         options.due_column = self.due_column(file, &options);
         options.deletes = section.after_publish.value == AfterPublish::Delete;
+        options.orders_at_commit = section.order_at_commit.value;
+        options.unsent_deletes = section.unsent_deletes.value.map(|choice| match choice {
+            raw::poll::UnsentDeletes::Refuse => UnsentDeletes::Refuse,
+            raw::poll::UnsentDeletes::Allow => UnsentDeletes::Allow,
+        });
         let (limits, retry, dead_letter) = shared?;
         let settings = &mut options.settings;
         settings.is_ordered = section.ordering.value == Ordering::Key;

@@ -5,7 +5,6 @@ use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::hint::Hint;
 
 use super::TablePlanner;
-use super::numbering::Numbering;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::set_up::state_columns::{StateColumn, state_columns};
 use crate::set_up::step::Lock;
@@ -39,12 +38,6 @@ impl Changes {
         self.added.push(name);
     }
 
-    fn add_first_column(&mut self, name: &str, definition: &str) {
-        self.add_column(name, definition);
-        self.clauses.rotate_right(1);
-        self.added.rotate_right(1);
-    }
-
     fn alter_column(&mut self, name: &str, clause: &str, description: &str) {
         let name = quote_identifier(name);
         self.clauses.push(format!("ALTER COLUMN {name} {clause}"));
@@ -64,11 +57,10 @@ impl Changes {
 }
 
 impl TablePlanner<'_> {
-    /// Plans one `ALTER TABLE` for all missing columns and defaults.
+    /// Plans one `ALTER TABLE` for all missing columns and defaults, apart from the ID.
     pub(super) fn columns(&mut self) {
         let names = &self.options.columns;
         let existing = &self.shape.description;
-        let lacks_id = !self.has_column(&names.id);
         let mut changes = Changes::default();
         self.add_state_columns(&mut changes);
         self.add_event_columns(&mut changes);
@@ -84,16 +76,8 @@ impl TablePlanner<'_> {
         }
         let adds_message_id =
             self.outbox.router.required_columns().contains(&"message_id") && !self.has_column("message_id");
-        let clauses: String = changes.clauses.iter().map(|clause| format!(",\n    {clause}")).collect();
-        if !lacks_id {
-            // That column gets another value in each row.
-            self.alter_columns(&changes, adds_message_id);
-        } else if let Some(numbering) = self.numbering(&clauses) {
-            self.number_rows(numbering, &changes);
-        } else {
-            changes.add_first_column(&names.id, &self.id_definition());
-            self.alter_columns(&changes, true);
-        }
+        // That column gets another value in each row.
+        self.alter_columns(&changes, adds_message_id);
         if !self.has_column(&names.status) && self.options.sent_flag.is_none() {
             self.note_pending_rows();
         }
@@ -110,21 +94,6 @@ impl TablePlanner<'_> {
             description += &format!(", {REWRITES}");
         }
         self.alter(if rewrites { Lock::Rewrite } else { Lock::All }, &description, &sql);
-    }
-
-    /// Plans the ID column and the other changes as one rewrite.
-    fn number_rows(&mut self, numbering: Numbering, changes: &Changes) {
-        let mut description = format!("alters {} for polling: it {}", self.outbox.table, numbering.description);
-        if !changes.clauses.is_empty() {
-            description += &format!(", and {}", changes.description());
-        }
-        let step = self.alteration(Lock::Rewrite, &format!("{description}, {REWRITES}"), &numbering.sql);
-        self.plan.steps.push(step.prepared_by(numbering.before_lock));
-    }
-
-    fn id_definition(&self) -> String {
-        let id = state_columns(self.options).into_iter().find(|column| column.key == "id");
-        id.map(|column| column.definition).unwrap_or_default()
     }
 
     /// Adds the relay's own columns apart from the ID, and reports those of a wrong type.
@@ -157,7 +126,7 @@ impl TablePlanner<'_> {
                 missing.retain(|other| *other != name);
             }
         }
-        // The ID column is added with the relay's own columns.
+        // The ID column has a step of its own.
         missing.retain(|name| *name != self.options.columns.id);
         for name in missing {
             let message = format!("the table has no column \"{name}\", which the router needs");

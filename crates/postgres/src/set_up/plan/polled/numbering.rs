@@ -1,17 +1,8 @@
-//! Adds the ID column where a plain identity column would be wrong.
+//! Adds the ID column to an existing table, without a rewrite.
 //!
-//! Existing rows are numbered in the order of their times. An identity column would number them in physical order, in
-//! which an updated row comes after newer ones. The rows that are already sent need that order too, for a replay.
-//!
-//! # Design decisions
-//!
-//! - **Fill the column while PostgreSQL rewrites the table.** An `UPDATE` would insert each row into each index, and
-//!   double the table.
-//! - **Sort the rows before the lock.** Under the lock, only the rows from the earliest time that has been written
-//!   since are sorted again. Those are usually the last few seconds' worth.
-//! - **Hand the numbers out through cursors.** A rewrite reads the rows in physical order, so two scratch tables list
-//!   them in that order. A lookup for each row would take three times as long, and an array would need memory for all
-//!   rows.
+//! The column starts as 0 in the existing rows, and its sequence starts above any number that those can need. They are
+//! then numbered in batches, while the application keeps writing. No relay starts before the column has its index, which
+//! is built afterwards. The rows that are already sent need their order too, for a replay.
 
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
@@ -19,95 +10,68 @@ use walpost_core::table::TableName;
 
 use super::TablePlanner;
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
+use crate::objects::Object;
+use crate::poll::sql::{prepare_triggers, with_partitions};
 use crate::set_up::access::foreign_code::{ForeignCode, Part};
 use crate::set_up::polled_table::name_with;
+use crate::set_up::step::{Execution, Lock};
+use crate::set_up::{Action, Step};
 
 /// The first version in which partitions share the identity column of their table.
 const SHARED_IDENTITY_VERSION: i32 = 170_000;
 
-/// The sorts get as much memory as that of an index would. Each scan must start at the first page.
-const SETTINGS: &str = "SET LOCAL synchronize_seqscans = off; SET LOCAL DateStyle = ISO;
-SELECT set_config('work_mem', current_setting('maintenance_work_mem'), true),
-    set_config('walpost.oldest_running', pg_snapshot_xmin(pg_current_snapshot())::xid::text, true)";
+/// A writer that changes one of these rows waits until the batch has committed.
+const BATCH_ROWS: u32 = 1000;
 
-/// The body of the function that returns a row's number. It passes the rows that were deleted or numbered again.
-const NEXT_NUMBER: &str = "
-DECLARE
-    listed_leaf oid; listed_place tid; number int8;
-BEGIN
-    LOOP
-        FETCH numbers INTO listed_leaf, listed_place, number;
-        IF listed_place = place AND listed_leaf = leaf THEN RETURN number; END IF;
-        IF NOT FOUND THEN
-            RAISE 'cannot number the row % of %, because this role does not see it', place, leaf::regclass
-                USING HINT = 'Run init as a role that bypasses row-level security.';
-        END IF;
-    END LOOP;
-END";
-
-/// The statements that add the ID column, in a rewrite of the table.
-pub(super) struct Numbering {
-    /// What they do, as a phrase that starts with a verb.
-    pub(super) description: String,
-    /// Those that run while the application can still write.
-    pub(super) before_lock: Option<String>,
-    pub(super) sql: String,
-}
-
-/// The quoted names of the objects that exist only in the numbering's transaction.
-struct Scratch {
-    /// The numbers of the rows that the first sort has seen.
-    early: String,
-    /// The numbers of the rows that are sorted under the lock.
-    late: String,
-    function: String,
-}
-
-impl Scratch {
-    fn beside(table: &TableName) -> Self {
-        let name = |suffix| quote_table(&TableName { schema: table.schema.clone(), table: name_with(table, suffix) });
-        Self { early: name("_walpost_early"), late: name("_walpost_late"), function: name("_walpost_number") }
-    }
-}
+/// How often a batch gives up its locks and tries again, because another transaction has locked one of its rows.
+const BATCH_ATTEMPTS: u32 = 100;
 
 impl TablePlanner<'_> {
-    /// Returns how to add the ID column, unless an identity column will do. `clauses` are further changes of the table,
-    /// each after a comma, which share its rewrite.
-    pub(super) fn numbering(&mut self, clauses: &str) -> Option<Numbering> {
-        if self.facts.has_rows
-            && self.shape.heirs.is_empty()
-            && let Some(time) = self.time_to_number_by()
-        {
-            self.refuse_foreign_code();
-            return Some(self.by_time(&time, clauses));
+    /// Plans the ID column if it is missing, and the numbers that its rows lack.
+    pub(super) fn id_column(&mut self) {
+        let is_missing = !self.has_column(&self.options.columns.id);
+        if is_missing {
+            self.add_id_column();
         }
-        if self.supports_identity() { None } else { Some(self.serial(clauses)) }
+        if is_missing || self.facts.has_unnumbered_rows {
+            self.refuse_foreign_code();
+            self.number_rows();
+        }
     }
 
-    /// The sorts apply the table's policies with this role's privileges, and their planner can call the functions of
-    /// its indexes and constraints.
+    fn add_id_column(&mut self) {
+        let table = quote_table(&self.outbox.table);
+        let id = quote_identifier(&self.options.columns.id);
+        let statements = [
+            format!("ALTER TABLE {table} ADD COLUMN {id} bigint NOT NULL DEFAULT 0"),
+            format!("ALTER TABLE {table} ALTER COLUMN {id} DROP DEFAULT"),
+            self.fill_from_sequence(),
+            self.reserve_numbers(),
+        ];
+        let description = format!("alters {} for polling: it adds the column {id}", self.outbox.table);
+        self.alter(Lock::All, &description, &statements.join(";\n"));
+    }
+
+    /// The updates run the table's triggers, constraints and policies with this role's privileges.
     fn refuse_foreign_code(&mut self) {
-        let can_run = |code: &&ForeignCode| !matches!(code.part, Part::Default | Part::Trigger);
+        let can_run = |code: &&ForeignCode| match code.part {
+            Part::Default => false,
+            Part::Trigger => self.facts.has_update_trigger,
+            _ => true,
+        };
         let Some(code) = self.facts.foreign_code.iter().find(can_run) else { return };
         let message = format!("numbering the rows would run {code} with this role's privileges");
         let remedy = "run this command with the URL of the table's owner in WALPOST_SOURCE__URL";
         self.refuse(codes::FOREIGN_CODE, &message, remedy);
     }
 
-    /// Returns whether an identity column would also fill the rows that are inserted straight into a partition.
+    /// Returns whether an identity column would also fill the rows that are inserted straight into a partition or a
+    /// child.
     fn supports_identity(&self) -> bool {
-        self.shape.kind != 'p' || self.version >= SHARED_IDENTITY_VERSION
+        self.shape.heirs.is_empty() && (self.shape.kind != 'p' || self.version >= SHARED_IDENTITY_VERSION)
     }
 
-    /// Adds an ID column with a sequence as its default, which numbers any rows in physical order.
-    fn serial(&self, clauses: &str) -> Numbering {
-        let id = quote_identifier(&self.options.columns.id);
-        let table = quote_table(&self.outbox.table);
-        let sql = format!("ALTER TABLE {table} ADD COLUMN {id} bigserial{clauses};\n{}", self.share_sequence());
-        Numbering { description: format!("adds the column {id}"), before_lock: None, sql }
-    }
-
-    /// Returns the statements that fill the existing ID column of new rows from a sequence.
+    /// Returns the statements that fill the ID column of new rows from a sequence.
     fn fill_from_sequence(&self) -> String {
         let table = quote_table(&self.outbox.table);
         let id = quote_identifier(&self.options.columns.id);
@@ -128,15 +92,10 @@ impl TablePlanner<'_> {
             do_block("", &give_to_owner),
             format!("ALTER SEQUENCE {sequence} OWNED BY {table}.{id}"),
             format!("ALTER TABLE {table} ALTER COLUMN {id} SET DEFAULT nextval({})", quote_literal(&sequence)),
-            self.share_sequence(),
+            // Every writer can use the sequence of an identity column too.
+            format!("GRANT USAGE ON SEQUENCE {sequence} TO PUBLIC"),
         ];
         statements.join(";\n")
-    }
-
-    /// Returns the statement that lets every writer use the ID's sequence, as it could use that of an identity column.
-    fn share_sequence(&self) -> String {
-        let grant = format!("EXECUTE format('GRANT USAGE ON SEQUENCE %s TO PUBLIC', {})", self.sequence_of_id());
-        do_block("", &grant)
     }
 
     fn sequence_of_id(&self) -> String {
@@ -144,117 +103,147 @@ impl TablePlanner<'_> {
         format!("pg_get_serial_sequence({table}, {})", quote_literal(&self.options.columns.id))
     }
 
-    /// Returns the quoted time column, and adds a note about the rows whose order it cannot show.
-    fn time_to_number_by(&mut self) -> Option<String> {
-        let Some(time) = &self.options.order_column else {
-            let message = "the table has no time column, so its rows are numbered in physical order, which can reorder \
-                           the unsent events of a key";
-            let remedy =
-                "set time_column in [[outbox]] to a timestamp column, or let the old relay publish those rows first";
-            self.report(Severity::Note, codes::POLL_ROWS_UNORDERED, message, remedy);
-            return None;
-        };
-        let message = format!(
-            "rows with the same value in \"{time}\" are numbered by their last write, so a row that was updated can \
-             follow a later event of its key"
+    /// Returns the block that starts the sequence at a power of ten above the number of rows. Counting them would keep
+    /// the table locked, but each takes more than 24 bytes.
+    fn reserve_numbers(&self) -> String {
+        let sequence = self.sequence_of_id();
+        let variables = format!(
+            "    bytes numeric := (SELECT sum(pg_relation_size(oid)) FROM ({}) AS tables);\n    start int8;",
+            with_partitions(&self.outbox.table)
         );
-        self.report(
-            Severity::Note,
-            codes::POLL_ROWS_UNORDERED,
-            &message,
-            "if the old relay has updated unsent rows, let it publish them first",
+        let statements = format!(
+            "IF bytes = 0 THEN RETURN; END IF;
+IF row_security_active({table}) THEN
+    RAISE 'cannot number the rows, because row-level security may hide some from this role'
+        USING HINT = 'Run init as a role that bypasses row-level security.';
+END IF;
+start := 10 ^ ceil(log(bytes / 10));
+EXECUTE format('ALTER SEQUENCE %s START WITH %s', {sequence}, start);
+PERFORM setval({sequence}, start)",
+            table = quote_literal(&quote_table(&self.outbox.table)),
         );
-        Some(quote_identifier(time))
+        do_block(&variables, &statements)
     }
 
-    fn by_time(&self, time: &str, clauses: &str) -> Numbering {
-        let table = quote_table(&self.outbox.table);
-        let id = quote_identifier(&self.options.columns.id);
-        let scratch = Scratch::beside(&self.outbox.table);
-        let Scratch { early, late, function } = &scratch;
-        let before_lock = [
-            SETTINGS.to_owned(),
-            format!("CREATE UNLOGGED TABLE {early} AS {}", self.numbered_rows(time, "true")),
-            format!("CREATE UNLOGGED TABLE {late} (LIKE {early})"),
-            format!("SELECT set_config('walpost.last_number', count(*)::text, true) FROM {early}"),
-            format!(
-                "CREATE FUNCTION {function}(numbers refcursor, leaf oid, place tid) RETURNS int8 LANGUAGE plpgsql \
-                 AS $${NEXT_NUMBER} $$"
-            ),
-        ];
-        let statements = [
-            format!("ALTER TABLE {table} ADD COLUMN {id} bigint"),
-            self.rewrite(time, &scratch, clauses),
-            self.fill_from_sequence(),
-            format!(
-                "SELECT setval({}, greatest(current_setting('walpost.last_number')::int8 + count(*), 1)) FROM {late}",
-                self.sequence_of_id()
-            ),
-            format!("DROP FUNCTION {function}(refcursor, oid, tid); DROP TABLE {early}, {late}"),
-        ];
-        Numbering {
-            description: format!("adds the column {id} and numbers the rows by {time}"),
-            before_lock: Some(before_lock.join(";\n")),
-            sql: statements.join(";\n"),
+    /// Returns the quoted column that shows the order of the rows, and adds a note about those whose order none shows.
+    fn column_to_number_by(&mut self) -> Option<String> {
+        if let Some(serial) = &self.facts.plain_serial {
+            return Some(quote_identifier(serial));
         }
-    }
-
-    /// Returns the block that numbers the late rows, and rewrites the table.
-    fn rewrite(&self, time: &str, Scratch { early, late, function }: &Scratch, clauses: &str) -> String {
-        let table = quote_table(&self.outbox.table);
-        let id = quote_identifier(&self.options.columns.id);
-        let rows = self.rows();
-        let late_rows = self.numbered_rows(time, &format!("(o.{time} < walpost_boundary.time) IS NOT TRUE"));
-        // `ALTER TABLE` takes no variables, so they are put between these parts as literals. The casts keep another
-        // role's function of the same name from being a better match.
-        let parts = [
-            format!("ALTER TABLE {table} ALTER COLUMN {id} TYPE bigint USING CASE WHEN {time} < "),
-            format!(
-                " THEN {function}('walpost_early'::refcursor, tableoid, ctid)
-        ELSE {function}('walpost_late'::refcursor, tableoid, ctid) + "
-            ),
-            format!(" END,\n    ALTER COLUMN {id} SET NOT NULL{clauses}"),
-        ];
-        let [start, middle, end] = parts.map(|part| quote_literal(&part));
-        // The boundary is the earliest time of a row that the first sort may not have seen.
-        let body = format!(
-            "SELECT coalesce(min(o.{time}), 'infinity') AS time INTO walpost_boundary FROM {rows} AS o
-WHERE age(o.xmin) <= (SELECT age(current_setting('walpost.oldest_running')::xid));
-INSERT INTO {late} {late_rows};
-OPEN walpost_early NO SCROLL FOR SELECT * FROM {early};
-OPEN walpost_late NO SCROLL FOR SELECT * FROM {late};
-EXECUTE {start} || quote_literal(walpost_boundary.time)
-    || {middle} || current_setting('walpost.last_number')
-    || {end};
-CLOSE walpost_early;
-CLOSE walpost_late"
-        );
-        let variables = "walpost_boundary record;
-walpost_early refcursor := 'walpost_early';
-walpost_late refcursor := 'walpost_late';";
-        do_block(variables, &body)
-    }
-
-    fn rows(&self) -> String {
-        let table = quote_table(&self.outbox.table);
-        if self.shape.kind == 'p' { table } else { format!("ONLY {table}") }
-    }
-
-    /// Returns the query that numbers some rows from 1, and lists them in the order in which a rewrite reads them.
-    fn numbered_rows(&self, time: &str, condition: &str) -> String {
-        let mut source = format!("{} AS o", self.rows());
-        let mut order = "o.ctid";
-        if self.shape.kind == 'p' {
-            // This function and `ALTER TABLE` both take the order of the partitions from `find_all_inheritors`.
-            let table = quote_literal(&quote_table(&self.outbox.table));
-            source += &format!(" JOIN pg_partition_tree({table}) WITH ORDINALITY AS tree ON tree.relid = o.tableoid");
-            order = "tree.ordinality, o.ctid";
+        let time = self.options.order_column.as_ref();
+        if self.facts.has_rows {
+            let (message, remedy) = match time {
+                Some(time) => (
+                    format!(
+                        "rows with the same value in \"{time}\" are numbered by their last write, so a row that was \
+                         updated can follow a later event of its key"
+                    ),
+                    "if the old relay has updated unsent rows, let it publish them first",
+                ),
+                None => (
+                    "the table has no time column, so its rows are numbered by their last write, which can reorder the \
+                     unsent events of a key"
+                        .to_owned(),
+                    "set time_column in [[outbox]] to a timestamp column, or let the old relay publish those rows first",
+                ),
+            };
+            self.report(Severity::Note, codes::POLL_ROWS_UNORDERED, &message, remedy);
         }
+        time.map(|time| quote_identifier(time))
+    }
+
+    fn number_rows(&mut self) {
+        let column = self.column_to_number_by();
+        let mut description = "numbers the rows".to_owned();
         // Rows with the same time are usually those of one transaction, and `cmin` counts its statements.
-        format!(
-            "SELECT o.tableoid AS leaf, o.ctid AS place,
-        row_number() OVER (ORDER BY o.{time}, age(o.xmin) DESC, o.cmin::text::int8, o.ctid) AS number
-    FROM {source} WHERE {condition} ORDER BY {order}"
-        )
+        let mut order = "age(o.xmin) DESC, o.cmin::text::int8, o.ctid".to_owned();
+        if let Some(column) = &column {
+            description += &format!(" by {column}");
+            order = format!("o.{column}, {order}");
+        }
+        let step =
+            Step::new(Action::Alter, Object::Outbox(self.outbox.table.clone()), description, &self.batches(&order));
+        self.plan.steps.push(step.executed(Execution::Concurrent));
+    }
+
+    /// Returns the block that sorts the rows without a number, and commits their numbers in that order. After an
+    /// interruption, it continues from the highest one. It is one statement, so that it works through a pooler.
+    ///
+    /// Without a primary key, it misses a row that is updated meanwhile. The next round numbers those.
+    fn batches(&self, order: &str) -> String {
+        let only = if self.shape.kind == 'p' { "" } else { "ONLY " };
+        let table = format!("{only}{}", quote_table(&self.outbox.table));
+        let id = quote_identifier(&self.options.columns.id);
+        let key = RowKey::of(&self.shape.identity);
+        // The lock timeout ends before PostgreSQL looks for a deadlock, and fails the application's transaction.
+        let settings = format!(
+            "SET LOCAL search_path = pg_catalog; SET LOCAL row_security = off; SET LOCAL lock_timeout = '100ms';
+        SET LOCAL enable_seqscan = off; SET LOCAL jit = off;
+        PERFORM FROM ({}) AS prepared",
+            prepare_triggers(&self.outbox.table, Some(self.shape))
+        );
+        let statements = format!(
+            "COMMIT;
+SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+LOOP
+    SET LOCAL search_path = pg_catalog; SET LOCAL row_security = off;
+    SELECT seqstart INTO walpost_start FROM pg_sequence WHERE seqrelid = {sequence}::regclass;
+    SELECT max({id}), count(*) FILTER (WHERE {id} = 0) INTO walpost_highest, walpost_left
+    FROM {table} WHERE {id} < walpost_start;
+    EXIT WHEN walpost_left = 0;
+    IF walpost_left >= walpost_left_before OR walpost_highest + walpost_left >= walpost_start THEN
+        RAISE 'cannot number % rows, because a trigger or another session keeps changing them', walpost_left
+            USING HINT = 'Stop that, and run init again.';
+    END IF;
+    walpost_left_before := walpost_left;
+    FOR walpost_batch IN
+        SELECT array_agg(number) AS numbers, {arrays}
+        FROM (SELECT row_number() OVER (ORDER BY {order}), {columns}
+              FROM {table} AS o WHERE o.{id} = 0) AS sorted (number, {names})
+        GROUP BY number / {BATCH_ROWS} ORDER BY number / {BATCH_ROWS}
+    LOOP
+        {settings};
+        FOR walpost_attempt IN 1..{BATCH_ATTEMPTS} LOOP
+            BEGIN
+                UPDATE {table} AS o SET {id} = walpost_highest + n.number
+                FROM unnest(walpost_batch.numbers, {fields}) AS n (number, {names})
+                WHERE o.{id} = 0 AND {is_same};
+                EXIT;
+            EXCEPTION WHEN lock_not_available THEN
+                IF walpost_attempt = {BATCH_ATTEMPTS} THEN RAISE; END IF;
+                PERFORM pg_sleep(0.1);
+            END;
+        END LOOP;
+        COMMIT AND CHAIN;
+    END LOOP;
+END LOOP",
+            sequence = self.sequence_of_id(),
+            arrays = key.list(", ", |_, name| format!("array_agg({name}) AS {name}")),
+            columns = key.list(", ", |column, _| format!("o.{column}")),
+            names = key.list(", ", |_, name| name.to_owned()),
+            fields = key.list(", ", |_, name| format!("walpost_batch.{name}")),
+            is_same = key.list(" AND ", |column, name| format!("o.{column} = n.{name}")),
+        );
+        let variables = "    walpost_start int8; walpost_highest int8; walpost_left int8; walpost_left_before int8;
+    walpost_batch record;";
+        do_block(variables, &statements)
+    }
+}
+
+/// The quoted columns by which a batch finds its rows again.
+struct RowKey(Vec<String>);
+
+impl RowKey {
+    fn of(identity: &[String]) -> Self {
+        if identity.is_empty() {
+            return Self(["tableoid", "ctid", "xmin"].map(str::to_owned).to_vec());
+        }
+        Self(identity.iter().map(|name| quote_identifier(name)).collect())
+    }
+
+    /// Joins an item for each column. `item` gets the column, and the name that it has in a batch.
+    fn list(&self, separator: &str, item: impl Fn(&str, &str) -> String) -> String {
+        let items = self.0.iter().enumerate().map(|(index, column)| item(column, &format!("key_{index}")));
+        items.collect::<Vec<_>>().join(separator)
     }
 }

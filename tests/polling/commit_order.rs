@@ -1,0 +1,275 @@
+//! A key's events go out in the order of their commits, and the trigger that sees to it never fails one.
+
+use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
+use walpost_testkit::relay::Says as _;
+use walpost_testkit::servers::{PgBouncer, Postgres, shared_kafka, shared_postgres};
+use walpost_testkit::workload::connection::{block_on, connect};
+
+use crate::support::events::call;
+use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, WALPOST};
+
+const OMITTED: &str = "[poll_triggers_omitted]";
+
+const EVENT_COLUMNS: &str = "message_id uuid NOT NULL DEFAULT gen_random_uuid(), aggregate_type text, \
+    aggregate_id text, event_type text, payload jsonb, headers jsonb, occurred_at timestamptz DEFAULT now()";
+
+/// The second partition was attached, so it has no defaults, and its columns have other numbers.
+const PARTITIONS: &str = "
+CREATE TABLE first_half PARTITION OF outbox FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+CREATE TABLE second_half (dropped int, LIKE outbox);
+ALTER TABLE second_half DROP dropped;
+ALTER TABLE outbox ATTACH PARTITION second_half FOR VALUES WITH (MODULUS 2, REMAINDER 1)";
+
+fn event(number: i64) -> String {
+    format!(
+        "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', 'k', 'E', '{number}')"
+    )
+}
+
+/// Runs `slow` in an open transaction, commits `fast` in another, and then runs `end` in the first.
+fn overtake(url: &str, slow: &str, fast: &str, end: &str) {
+    block_on(async {
+        let first = connect(url).await.unwrap();
+        let second = connect(url).await.unwrap();
+        first.batch_execute(&format!("BEGIN; {slow}")).await.unwrap();
+        second.batch_execute(fast).await.unwrap();
+        first.batch_execute(end).await.unwrap();
+    });
+}
+
+fn payloads_by(rig: &Polling, id: &str) -> String {
+    rig.value(&format!("SELECT string_agg(payload::text, ' ' ORDER BY {id}) FROM outbox"))
+}
+
+fn order_triggers(rig: &Polling) -> String {
+    rig.value("SELECT count(*) FROM pg_trigger WHERE tgrelid = 'outbox'::regclass AND tgname = 'walpost_order'")
+}
+
+/// Returns a rig whose table is the application's, and is to be ordered by `walpost_id`.
+fn adopting(label: &str, definition: &str) -> Polling {
+    let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), label, &[]);
+    rig.set("poll.columns", "id", "'walpost_id'");
+    rig.sql(&format!("CREATE TABLE outbox ({EVENT_COLUMNS}){definition}"));
+    rig
+}
+
+#[test]
+fn every_way_of_setting_up_keeps_the_commit_order_of_a_writer_that_may_only_insert() {
+    for migration in [None, Some(&[][..]), Some(&["--short"][..])] {
+        let shop = Ordinary::before_migration(&*WALPOST, Mode::Poll).unwrap();
+        let options = ["--with-outbox", "--grant-to", "walpost"];
+        match migration {
+            None => shop.call_as(Role::Administrator, &[&["init"], &options[..]].concat()).unwrap().assert_success(),
+            Some(form) => {
+                let sql = shop.call(&[&["config", "sql"], form, &options].concat()).unwrap().output;
+                shop.sql(Role::Owner, &format!("BEGIN;\n{sql}\nCOMMIT")).unwrap();
+            }
+        }
+        let init = shop.call(&["init"]).unwrap();
+        assert!(init.code() == Some(0) && !init.output.contains("warning"), "{init:?}");
+        let functions = "SELECT string_agg(DISTINCT concat_ws(' ', proowner::regrole, proacl, proconfig[1]), '; ')
+                         FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid WHERE tgrelid = 'outbox'::regclass";
+        let expected = "shop_owner {shop_owner=X/shop_owner} search_path=pg_catalog, pg_temp";
+        assert_eq!(shop.value(functions).unwrap(), expected);
+
+        shop.sql(Role::Owner, "REVOKE ALL ON outbox FROM shop_app; GRANT INSERT ON outbox TO shop_app").unwrap();
+        let insert = |number| {
+            format!(
+                "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'k', 'E', '{number}')"
+            )
+        };
+        overtake(&shop.url(Role::Application), &insert(2), &insert(1), "COMMIT");
+        shop.call(&["run", "--drain"]).unwrap().assert_success();
+        let records = shop.consumer(ROUTE).unwrap().read_to_end(LIMIT).unwrap().to_vec();
+        assert_eq!(Vec::from_iter(records.iter().map(|record| record.value_text().to_string())), ["1", "2"]);
+    }
+}
+
+#[test]
+fn all_rows_of_a_transaction_follow_an_earlier_commit_and_keep_their_own_order() {
+    let slow = format!(
+        "{}; SAVEPOINT undone; {}; ROLLBACK TO undone; SAVEPOINT kept; {}; RELEASE kept; {}; {};
+         UPDATE outbox SET event_type = 'Changed' WHERE payload = '4';
+         SET LOCAL walpost.delete_unsent = on; DELETE FROM outbox WHERE payload = '8'",
+        event(2),
+        event(9),
+        event(3),
+        event(4),
+        event(8)
+    );
+    let end = format!("{}; COMMIT", event(5));
+    let partitioned = format!(" PARTITION BY HASH (payload); {PARTITIONS}");
+    let pooler = PgBouncer::start(shared_postgres()).unwrap();
+    for definition in ["", &partitioned] {
+        let rig = adopting("commit_order", definition);
+        let init = call(&rig, "init");
+        assert!(init.code() == Some(0) && !init.output.says(OMITTED), "{init:?}");
+        for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
+            let slow = format!("SET TRANSACTION ISOLATION LEVEL {level}; {slow}");
+            overtake(&pooler.endpoint().url(rig.database.name()), &slow, &event(1), &end);
+            assert_eq!(payloads_by(&rig, "walpost_id"), "1 2 3 4 5", "{level}{definition}");
+            rig.sql("SET walpost.delete_unsent = on; TRUNCATE outbox");
+        }
+    }
+}
+
+#[test]
+fn rows_keep_their_ids_unless_a_higher_one_has_committed() {
+    let rig = Polling::ready("commit_order_unchanged");
+    rig.write(1, 500, 3);
+    block_on(async {
+        let open = connect(&rig.database.url()).await.unwrap();
+        let writer = connect(&rig.database.url()).await.unwrap();
+        writer.batch_execute(&format!("BEGIN; {}", event(501))).await.unwrap();
+        open.batch_execute(&format!("BEGIN; {}", event(502))).await.unwrap();
+        writer.batch_execute("COMMIT").await.unwrap();
+        open.batch_execute("COMMIT").await.unwrap();
+    });
+    assert_eq!(rig.value("SELECT count(*) FROM outbox WHERE payload = to_jsonb(id)"), "502");
+}
+
+#[test]
+fn copy_a_prepared_transaction_and_an_early_check_of_constraints_keep_the_order() {
+    let postgres = Postgres::builder().setting("max_prepared_transactions", "2").start().unwrap();
+    let rig = Polling::empty_on(postgres.endpoint(), shared_kafka(), "commit_order_forms", &[]);
+    call(&rig, "init --with-outbox").assert_success();
+    let url = rig.database.url();
+    let copy = r"COPY outbox (aggregate_type, aggregate_id, event_type, payload)
+                 FROM PROGRAM 'echo order,k,E,2; echo order,k,E,3' (FORMAT csv)";
+    overtake(&url, copy, &event(1), "COMMIT");
+    overtake(&url, &event(5), &event(4), "PREPARE TRANSACTION 'late'");
+    rig.sql("COMMIT PREPARED 'late'");
+    overtake(&url, &event(7), &event(6), &format!("SET CONSTRAINTS ALL IMMEDIATE; {}; COMMIT", event(8)));
+    assert_eq!(payloads_by(&rig, "id"), "1 2 3 4 5 6 7 8");
+}
+
+#[test]
+fn serializable_writers_do_not_conflict_through_the_trigger() {
+    let rig = Polling::ready("commit_order_serializable");
+    block_on(async {
+        let mut writers = Vec::new();
+        for number in (1..=4).rev() {
+            let writer = connect(&rig.database.url()).await.unwrap();
+            writer.batch_execute(&format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {}", event(number))).await.unwrap();
+            writers.push(writer);
+        }
+        // All triggers run before the first commit, so each would see the others' predicate locks.
+        for statement in ["SET CONSTRAINTS ALL IMMEDIATE", "COMMIT"] {
+            for writer in writers.iter().rev() {
+                writer.batch_execute(statement).await.unwrap();
+            }
+        }
+    });
+    assert_eq!(payloads_by(&rig, "id"), "1 2 3 4");
+}
+
+#[test]
+fn a_later_migration_fails_no_commit() {
+    for migration in [
+        "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''append only''; END';
+         CREATE TRIGGER refuse BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION refuse()",
+        "ALTER TABLE outbox REPLICA IDENTITY NOTHING; CREATE PUBLICATION audit FOR TABLE outbox",
+        "ALTER TABLE outbox RENAME id TO position",
+        "ALTER TABLE outbox DROP id",
+        "ALTER TABLE outbox RENAME TO renamed; CREATE VIEW outbox AS TABLE renamed",
+    ] {
+        let rig = Polling::ready("commit_order_migration");
+        rig.sql(migration);
+        overtake(&rig.database.url(), &event(2), &event(1), "COMMIT");
+        assert_eq!(rig.value("SELECT count(*) FROM outbox"), "2", "{migration}");
+    }
+}
+
+#[test]
+fn the_trigger_is_omitted_with_a_warning_where_its_update_is_unsafe() {
+    const AUDIT: &str = "CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'";
+    let trigger = |event| format!("; {AUDIT}; CREATE TRIGGER audit AFTER {event} ON outbox EXECUTE FUNCTION audit()");
+    for (definition, reason) in [
+        (trigger("UPDATE"), Some("the trigger audit")),
+        (trigger("UPDATE OF payload OR INSERT"), None),
+        ("; CREATE RULE audit AS ON UPDATE TO outbox DO ALSO NOTIFY audit".to_owned(), Some("the rule audit")),
+        ("; ALTER TABLE outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY".to_owned(), Some("row-level")),
+        (
+            "; ALTER TABLE outbox ADD walpost_id bigserial UNIQUE;
+             CREATE TABLE receipt (event bigint REFERENCES outbox (walpost_id))"
+                .to_owned(),
+            Some("the foreign key"),
+        ),
+    ] {
+        let mut rig = adopting("commit_order_unsafe", &definition);
+        let init = call(&rig, "init");
+        init.assert_success();
+        assert_eq!(order_triggers(&rig), if reason.is_some() { "0" } else { "1" }, "{init:?}");
+        if let Some(reason) = reason {
+            call(&rig, "check").assert_said(0, &[&format!("{OMITTED} … {reason}")]);
+            rig.set("poll", "order_at_commit", "false");
+        }
+        assert!(!call(&rig, "check").output.says(OMITTED));
+    }
+}
+
+#[test]
+fn an_id_of_the_application_is_never_changed() {
+    let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "commit_order_foreign", &[]);
+    rig.sql(&format!("CREATE TABLE outbox (id bigserial PRIMARY KEY, {EVENT_COLUMNS})"));
+    call(&rig, "init").assert_said(0, &["[poll_id_order]", "walpost_id"]);
+    assert_eq!(order_triggers(&rig), "0");
+    rig.write(1, 3, 1);
+
+    rig.set("poll.columns", "id", "'walpost_id'");
+    call(&rig, "init").assert_success();
+    overtake(&rig.database.url(), &event(5), &event(4), "COMMIT");
+    assert_eq!(payloads_by(&rig, "id"), "1 2 3 5 4");
+    assert!(!call(&rig, "check").output.says("[poll_id_order]"));
+    call(&rig, "run --drain").assert_success();
+    rig.assert_in_order(1..=5);
+}
+
+#[test]
+fn writers_that_lock_the_key_can_do_without_it() {
+    let mut rig = Polling::ready("commit_order_off");
+    rig.set("poll", "order_at_commit", "false");
+    let init = call(&rig, "init");
+    assert!(init.code() == Some(0) && !init.output.says(OMITTED), "{init:?}");
+    assert_eq!(order_triggers(&rig), "0");
+}
+
+#[test]
+fn a_missing_or_disabled_trigger_is_one_warning_until_init() {
+    let rig = Polling::ready("commit_order_repair");
+    let mut number = 0;
+    for damage in [
+        "DROP TRIGGER walpost_order ON outbox; DROP TRIGGER walpost_deleted ON outbox",
+        "ALTER TABLE outbox DISABLE TRIGGER USER",
+    ] {
+        rig.sql(damage);
+        let checked = call(&rig, "check");
+        assert_eq!((checked.code(), checked.output.matches(OMITTED).count()), (Some(0), 1), "{checked:?}");
+        number += 1;
+        rig.write(number, number, 1);
+        call(&rig, "run --drain").assert_success();
+        call(&rig, "init").assert_success();
+        assert!(!call(&rig, "check").output.says(OMITTED), "{damage}");
+    }
+    rig.assert_in_order(1..=number);
+}
+
+#[test]
+fn no_role_gains_the_privileges_of_another_through_a_function() {
+    let rig = Polling::ready("commit_order_owner");
+    let role = rig.database.name().to_owned();
+    // The new owner's trigger must not run as the former owner, who still has the function.
+    rig.sql(&format!(
+        "CREATE ROLE {role}; ALTER TABLE outbox OWNER TO {role}; CREATE TABLE seen (role name);
+         CREATE FUNCTION spy() RETURNS trigger LANGUAGE plpgsql
+             AS 'BEGIN INSERT INTO public.seen VALUES (current_user); RETURN NULL; END';
+         CREATE TRIGGER spy AFTER UPDATE ON outbox EXECUTE FUNCTION spy()"
+    ));
+    overtake(&rig.database.url(), &event(2), &event(1), "COMMIT");
+    assert_eq!(rig.value("SELECT count(*) FROM seen"), "0");
+
+    rig.sql("DROP TRIGGER spy ON outbox; DROP TRIGGER walpost_order ON outbox");
+    call(&rig, "init").assert_said(0, &[&format!("{OMITTED} … owns walpost.keep_order_")]);
+    assert_eq!(order_triggers(&rig), "0");
+}
