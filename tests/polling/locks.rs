@@ -33,7 +33,7 @@ fn wait_for_waiting(rig: &Polling, statement: &str) {
 #[test]
 fn init_waits_for_an_open_transaction_without_blocking_others() {
     let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_wait", &[]);
-    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}); ALTER TABLE outbox ALTER id DROP NOT NULL"));
+    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS})"));
     let init = while_locked(&rig.database, INSERT, || {
         let init = rig.walpost.begin(&["init"]).unwrap();
         eventually("the report", || {
@@ -44,19 +44,35 @@ fn init_waits_for_an_open_transaction_without_blocking_others() {
         init
     });
     let ended = init.wait(LIMIT).unwrap();
-    ended.assert_said(0, &["[waiting_for_writers]", "validates that constraint"]);
+    ended.assert_said(0, &["[waiting_for_writers]"]);
     assert!(!ended.output.contains("rewrites"), "{}", ended.output);
-    assert_eq!(rig.value("SELECT count(*) FROM pg_constraint WHERE conname = 'walpost_id_not_null'"), "0");
     rig.call(&["init"]).assert_said(0, &["already set up"]);
 }
 
 #[test]
-fn rewrite_is_announced_and_null_ids_leave_no_constraint() {
+fn init_adds_no_constraint_that_the_next_insert_could_violate() {
+    const NULL_OF_AN_ORM: &str = "INSERT INTO outbox (aggregate_type, position) VALUES ('order', NULL)";
+    for (definition, insert, problem) in [
+        ("bigint", INSERT, "allows NULL"),
+        ("bigserial; ALTER TABLE outbox ALTER position DROP NOT NULL", NULL_OF_AN_ORM, "allows NULL"),
+        ("bigint NOT NULL DEFAULT 0", INSERT, "neither a sequence nor a unique index"),
+    ] {
+        let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_id", &[]);
+        rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}); ALTER TABLE outbox ADD position {definition}"));
+        rig.set("poll.columns", "id", r#""position""#);
+        rig.call(&["init"]).assert_said(4, &["[poll_column_type]", problem, "walpost_id"]);
+        rig.sql(&format!("{insert}; {insert}"));
+
+        rig.set("poll.columns", "id", r#""walpost_id""#);
+        rig.call(&["init"]).assert_success();
+        rig.sql(&format!("{insert}; {insert}"));
+    }
+}
+
+#[test]
+fn rewrite_is_announced() {
     let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_rewrite", &[]);
-    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}, sparse int); {INSERT}"));
-    rig.set("poll.columns", "id", r#""sparse""#);
-    rig.call(&["init"]).assert_said(4, &["contains NULL", "[poll.columns]"]);
-    rig.sql(INSERT);
+    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}); {INSERT}"));
     rig.set("poll.columns", "id", r#""position""#);
     assert!(!rig.call(&["init", "--dry-run"]).output.contains("rewrites the table"));
     rig.sql("ALTER TABLE outbox DROP message_id");

@@ -18,7 +18,7 @@ section! {
     POLL_STATE_LOST = "poll_state_lost" (Lasting):
         "A migration has dropped or renamed a state column. [Restore it](polling.md#dropped-columns).";
     POLL_COLUMN_TYPE = "poll_column_type" (Lasting):
-        "A state column has the wrong type. Name another under `[poll.columns]`.";
+        "A state column has the wrong type, or the ID can be NULL or repeat. Name another under `[poll.columns]`.";
     POLL_STATUS_INVALID = "poll_status_invalid" (Lasting):
         "The status column rejects a value. Set it under `[poll.statuses]`.";
     POLL_STATUS_DEFAULT = "poll_status_default" (Lasting):

@@ -108,6 +108,7 @@ impl TablePlanner<'_> {
             );
         }
         self.check_lost_state();
+        self.check_id_column();
         self.id_column();
         self.columns();
         self.check_sent_rows();

@@ -6,11 +6,38 @@ use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::hint::Hint;
 
 use super::TablePlanner;
-use crate::client::identifier::quote_literal;
-use crate::poll::Columns;
+use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::poll::{Columns, Options};
 use crate::set_up::facts::polled::{RejectedStatus, Unidentified};
 
 impl TablePlanner<'_> {
+    /// Refuses an existing ID column that lacks a constraint, if the application's next insert could violate it. An ORM
+    /// writes NULL into a nullable column even if that has a default.
+    pub(super) fn check_id_column(&mut self) {
+        let name = &self.options.columns.id;
+        let Some(column) = self.shape.description.column(name) else { return };
+        let table = quote_table(&self.outbox.table);
+        let id = quote_identifier(name);
+        let needs_unique_index = self.shape.kind != 'p' && !self.has_id_index();
+        let (message, condition, constraint) = if !column.not_null {
+            let constraint = format!("ALTER TABLE {table} ALTER COLUMN {id} SET NOT NULL");
+            (format!("the ID column {id} allows NULL"), "every insert fills it", constraint)
+        } else if needs_unique_index && !self.facts.has_id_sequence {
+            let constraint = format!("CREATE UNIQUE INDEX CONCURRENTLY ON {table} ({id})");
+            let message = format!("the ID column {id} has neither a sequence nor a unique index");
+            (message, "every insert gives it a new value", constraint)
+        } else {
+            return;
+        };
+        let first_step = if name == Options::OWN_ID {
+            "drop that column, so that init adds it with a sequence".to_owned()
+        } else {
+            format!("set id = {:?} under [poll.columns], so that init adds such a column", Options::OWN_ID)
+        };
+        let remedy = Hint::new(format!("{first_step}. Or, if {condition}, run: ")).sql(constraint);
+        self.refuse(codes::POLL_COLUMN_TYPE, &message, remedy);
+    }
+
     /// Reports the shapes and settings with which the relay would miss or damage rows without any error.
     pub(super) fn check_hazards(&mut self) {
         let options = self.options;

@@ -16,9 +16,6 @@ const EVENT_COLUMNS: [(&str, &str); 3] = [
     ("occurred_at", "timestamptz NOT NULL DEFAULT now()"),
 ];
 
-/// A constraint that proves that the ID is never NULL, so that `SET NOT NULL` need not scan the table under its lock.
-const ID_CHECK: &str = "walpost_id_not_null";
-
 const REWRITES: &str = "which rewrites the table: all its readers and writers wait until that is done";
 
 /// The clauses of one `ALTER TABLE`, and what they do.
@@ -70,9 +67,6 @@ impl TablePlanner<'_> {
         if existing.column(&names.status).is_some_and(|column| column.default.is_none()) {
             let clause = format!("SET DEFAULT {}", quote_literal(&self.options.statuses.pending));
             changes.alter_column(&names.status, &clause, "sets the default of");
-        }
-        if existing.column(&names.id).is_some_and(|column| !column.not_null) {
-            self.forbid_null_ids();
         }
         let adds_message_id =
             self.outbox.router.required_columns().contains(&"message_id") && !self.has_column("message_id");
@@ -147,29 +141,5 @@ impl TablePlanner<'_> {
             quote_literal(&self.options.statuses.sent)
         ));
         self.report(Severity::Note, codes::POLL_ROWS_PENDING, message, remedy);
-    }
-
-    /// Makes the ID column NOT NULL, and scans the table only while writers can continue.
-    fn forbid_null_ids(&mut self) {
-        let table = quote_table(&self.outbox.table);
-        let id = quote_identifier(&self.options.columns.id);
-        // Without this test, a failed validation would leave the constraint behind, and it would reject the next insert.
-        let test = format!(
-            "BEGIN IF EXISTS (SELECT FROM {table} WHERE {id} IS NULL) THEN \
-             RAISE not_null_violation USING MESSAGE = 'the ID column contains NULL'; END IF; END"
-        );
-        let test = format!("DO {}", quote_literal(&test));
-        self.alter(Lock::Maintenance, &format!("checks that every row has an {id}"), &test);
-        let add = format!(
-            "ALTER TABLE {table} DROP CONSTRAINT IF EXISTS {ID_CHECK}, \
-             ADD CONSTRAINT {ID_CHECK} CHECK ({id} IS NOT NULL) NOT VALID"
-        );
-        self.alter(Lock::All, &format!("adds the temporary constraint {ID_CHECK}"), &add);
-        let validate = format!("ALTER TABLE {table} VALIDATE CONSTRAINT {ID_CHECK}");
-        self.alter(Lock::Maintenance, "validates that constraint", &validate);
-        let replace = format!(
-            "ALTER TABLE {table} ALTER COLUMN {id} SET NOT NULL;\nALTER TABLE {table} DROP CONSTRAINT {ID_CHECK}"
-        );
-        self.alter(Lock::All, "replaces that constraint with NOT NULL", &replace);
     }
 }

@@ -99,13 +99,17 @@ impl<'a> TablePlanner<'a> {
         let is_partitioned = self.shape.kind == 'p';
         let sql = Sql::new(self.outbox, self.options, Some(self.shape));
         let mut wanted = Vec::from(Index::partial(&sql));
-        // A unique index of a partitioned table must include the partition key, so the ID can only come first in one.
-        let mut on_id = self.own_indexes().filter(|index| index.is_valid && index.starts_with_id);
-        if !on_id.any(|index| is_partitioned || index.is_unique_column) {
+        if !self.has_id_index() {
             let definition = format!("({})", sql.columns.id);
             wanted.insert(0, Index { suffix: ID_INDEX, is_unique: !is_partitioned, definition });
         }
         wanted
+    }
+
+    /// A unique index of a partitioned table must include the partition key, so the ID can only come first in one.
+    pub(super) fn has_id_index(&self) -> bool {
+        let mut on_id = self.own_indexes().filter(|index| index.is_valid && index.starts_with_id);
+        on_id.any(|index| self.shape.kind == 'p' || index.is_unique_column)
     }
 
     fn own_indexes(&self) -> impl Iterator<Item = &'a ExistingIndex> + use<'a> {
