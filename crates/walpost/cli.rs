@@ -36,7 +36,6 @@ use walpost_core::time::Timestamp;
 
 use crate::config::Purpose;
 use crate::exit::Exit;
-use crate::operations::reconfiguring::destination;
 use crate::report::problems::Detail;
 use crate::{commands, config, debezium, output, telemetry};
 
@@ -225,7 +224,9 @@ struct Run {
     /// minute. See `walpost man --read waiting`.
     #[arg(long, conflicts_with = "until")]
     drain: bool,
-    /// Allow a switch to the stdout or null sink, or a change of sink or mode that abandons a slot or dead letters
+    /// Send all further events to the configured destination, although the relay had another
+    ///
+    /// It confirms no other change. For a deployment, use `walpost init --confirm` instead, which covers one change only.
     #[arg(long)]
     confirm_sink_change: bool,
 }
@@ -438,9 +439,9 @@ fn config_flag_hint(error: &clap::Error) -> Option<String> {
 
 fn perform(command: Command) -> Exit {
     match command {
-        Command::Run(Run { config, until, drain, confirm_sink_change }) => with_log(&config, async |mut settings| {
+        Command::Run(Run { config, until, drain, confirm_sink_change }) => with_log(&config, async |settings| {
             if confirm_sink_change {
-                destination::confirm(&mut settings).await?;
+                commands::confirm_sink(&settings).await?;
             }
             if drain { commands::drain(settings).await } else { commands::run(settings, until).await }
         }),

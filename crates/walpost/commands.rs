@@ -59,6 +59,7 @@ pub(crate) use explain::{Explain, explain};
 pub(crate) use history::{History, history};
 pub(crate) use import::import_for;
 pub use import::{Import, Offsets, Position, Version, import};
+pub(crate) use init::confirm::{confirm, confirm_sink};
 pub(crate) use init::init_with;
 pub(crate) use init::publication::alter_publication;
 pub(crate) use init::records::{accept_discarded, accept_gap, retire};

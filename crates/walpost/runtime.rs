@@ -28,6 +28,7 @@ pub(crate) mod drain;
 pub mod driver;
 pub(crate) mod fill;
 pub(crate) mod guard;
+#[cfg(feature = "kafka")]
 pub(crate) mod partitions;
 pub(crate) mod poll;
 pub(crate) mod problem_record;

@@ -29,8 +29,11 @@ fn first_poll_is_refused_and_then_applies_the_drops_and_erasures() {
     let refusal = format!("[mode_change_unconfirmed] … {} … dead letters … (2) … pending rows", rig.database.name());
     call(&rig, "run").assert_said(4, &[&refusal]);
     call(&rig, "check").assert_said(5, &[&refusal]);
+    let refused = call(&rig, "run --confirm-sink-change");
+    refused.assert_said(4, &[&refusal]);
 
-    let relay = rig.walpost.begin(&["run", "--confirm-sink-change"]).unwrap();
+    rig.confirm(&refused.log).assert_success();
+    let relay = rig.start();
     eventually("the rows", || rig.value("SELECT status FROM events WHERE event_id = 'pending'") == "sent");
     stop(relay);
     let mut consumer = rig.consumer();
@@ -70,18 +73,23 @@ fn another_sink_is_refused_while_kafka_has_open_dead_letters() {
     rig.sql("ALTER TABLE events ADD aggregatetype text");
     let webhook = destinations::start("webhook", Nodes::One).unwrap();
     let config = Config::new(&rig.database.url(), rig.database.name()).outbox("public.events", &[]);
-    rig.configure(|_| webhook.configure(config, &webhook.ports()));
+    rig.configure_unconfirmed(|_| webhook.configure(config, &webhook.ports()));
     let refusal = format!("[sink_change_unconfirmed] … {}", rig.dlq_topic());
     call(&rig, "init").assert_said(4, &[&refusal]);
     rig.run_until_now().assert_said(4, &[&refusal]);
     let position = rig.value("SELECT pg_current_wal_flush_lsn()");
-    call(&rig, &format!("run --confirm-sink-change --until {position}")).assert_success();
+    let refused = call(&rig, &format!("run --confirm-sink-change --until {position}"));
+    refused.assert_said(4, &[&refusal]);
+    // The new destination is a change of its own.
+    let remaining = rig.confirm(&refused.log);
+    remaining.assert_said(4, &["[sink_change_unconfirmed] … webhook"]);
+    rig.confirm(&remaining.log).assert_success();
     rig.catch_up();
 }
 
 #[test]
 #[ignore = "slow: starts many processes or waits for timers"]
-fn poller_with_another_name_and_destination_is_refused() {
+fn poller_with_another_name_is_reported() {
     let mut rig = polled("switch_poller");
     let first = rig.start();
     first.wait_for_log("[polling]", LIMIT).unwrap();
@@ -90,9 +98,6 @@ fn poller_with_another_name_and_destination_is_refused() {
     renamed.wait_for_log("[polling]", LIMIT).unwrap();
     assert!(renamed.log().says("[instance_differs]"), "{}", renamed.log());
     stop(renamed);
-    let elsewhere = rig.kafka.bootstrap().replace("127.0.0.1", "localhost");
-    rig.configure(|config| config.kafka(&elsewhere));
-    call(&rig, "run").assert_said(4, &["[another_relay_running]"]);
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn assert_destination_applies(fixture: &Fixture) {
     // These tables name the sink too.
     rig.sql("DELETE FROM walpost.coverage; DELETE FROM walpost.coverage_range");
     rig.configure(|config| config.sink("null"));
-    rig.call(&["check"]).assert_said(0, &["[sink_changed] … stdout … null"]);
+    rig.call(&["run", "--drain"]).assert_said(0, &["[sink_recorded] … null … stdout"]);
 }
 
 fn assert_same_history(rig: &Rig, fixture: &Fixture) {

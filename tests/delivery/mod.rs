@@ -4,6 +4,7 @@ mod checkpoint_file;
 mod checkpoint_row;
 mod limits;
 mod ordinary;
+mod partitions;
 mod polling;
 mod polling_instances;
 mod slot;

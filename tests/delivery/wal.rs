@@ -37,12 +37,10 @@ fn each_key_keeps_its_order_with_concurrent_writers() {
 }
 
 #[test]
-fn added_partitions_are_used_without_a_restart() {
+fn added_partitions_are_used_once_confirmed_without_a_restart() {
     let mut rig = Rig::ready("widened", &["public.outbox"]);
     rig.configure(|config| config.set("sink.kafka", "topic.metadata.refresh.interval.ms", r#""200""#));
     let relay = rig.start();
-    // The checks of the start run beside the stream, and would report the change too.
-    relay.wait_for_log("[kafka_reachable]", LIMIT).unwrap();
     // Each batch has thirty keys of its own.
     let insert = |batch: &str| {
         rig.sql(&format!(
@@ -54,9 +52,12 @@ fn added_partitions_are_used_without_a_restart() {
     rig.assert_delivered(Repeats::Forbidden);
     let more = 2 * PARTITIONS;
     shared_kafka().widen_topic(&format!("{}.order", rig.topic("0")), more).unwrap();
-    // Nothing is written during the change, as `docs/limits.md` advises.
     let warning = relay.wait_for_log("[topic_partitions_changed]", LIMIT).unwrap();
     assert!(warning.contains("WARN"), "{warning}");
+    insert("before-confirmation");
+    rig.assert_delivered(Repeats::Forbidden);
+    rig.confirm(&warning).assert_success();
+    relay.wait_for_log("[topic_partitions_adopted] … before=3 partitions=6", LIMIT).unwrap();
     insert("after");
     rig.verdict(&rig.stdout_truth()).assert_clean(Repeats::Forbidden);
     assert_eq!(relay.log().count_lines("[topic_partitions_changed]"), 1, "{}", relay.log());

@@ -214,5 +214,5 @@ fn added_partitions_are_reported_after_the_client_was_replaced() {
     );
     eventually("a dead letter", || rig.value("SELECT count(*) FROM walpost.dead_letter") == "1");
     rig.insert("key", 1, 1);
-    relay.wait_for_log("[topic_partitions_changed] … before=3 partitions=6", LIMIT).unwrap();
+    relay.wait_for_log("[topic_partitions_changed] … had 3 partitions and now has 6", LIMIT).unwrap();
 }

@@ -1,10 +1,15 @@
 //! A relay notices that its sink has changed, and setup adds the tables that it needs for such checks.
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::{Ended, Says};
+use walpost_testkit::destinations::{Server as _, Webhook};
+use walpost_testkit::proxy::Proxy;
+use walpost_testkit::relay::{Ended, Relay, Says, toml_string};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use crate::support::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::shop::{Shop, TOPIC};
+
+const UNCONFIRMED: &str = "[sink_change_unconfirmed]";
 
 fn run_until_now(rig: &Rig, more: &[&str]) -> Ended {
     rig.call(&[&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")], more].concat())
@@ -17,7 +22,7 @@ fn stdout_takes_no_event_from_kafka_without_a_confirmation() {
     // Neither another name nor another setup hides the change.
     rig.configure(|config| config.stdout().set("", "name", r#""just_looking""#));
     rig.init();
-    let refusal = ["[sink_change_unconfirmed]", "--confirm-sink-change"];
+    let refusal = ["[sink_change_unconfirmed]", "walpost init … --confirm sink-"];
     run_until_now(&rig, &[]).assert_said(4, &refusal);
     rig.call(&["repair", "--fill", "--since", "1h", "--yes"]).assert_said(4, &refusal);
     rig.call(&["check"]).assert_said(5, &refusal);
@@ -26,14 +31,114 @@ fn stdout_takes_no_event_from_kafka_without_a_confirmation() {
     run_until_now(&rig, &[]).assert_success();
 }
 
+fn webhook_shop(mode: &str) -> (Shop, Webhook) {
+    let receiver = Webhook::start().unwrap();
+    (Shop::open(mode, &receiver, receiver.port()), receiver)
+}
+
+fn start(rig: &Rig) -> Relay {
+    let relay = rig.start();
+    eventually("the start", || relay.log().says("[streaming]") || relay.log().says("[polling]"));
+    relay
+}
+
+fn set_url(rig: &mut Rig, url: &str) {
+    rig.configure_unconfirmed(|config| config.set("sink.webhook", "url", &toml_string(url)));
+}
+
 #[test]
-fn another_broker_is_logged_once() {
-    let mut rig = Rig::ready("sink_broker", &["public.outbox"]);
+fn a_second_destination_takes_no_event_until_that_change_is_confirmed() {
+    for mode in ["wal", "poll"] {
+        let (mut shop, first) = webhook_shop(mode);
+        let second = Webhook::start().unwrap();
+        let original = shop.rig.config.clone();
+        let relay = start(&shop.rig);
+        shop.rig.configure_unconfirmed(|config| second.configure(config, &second.ports()));
+        shop.call("run").assert_said(4, &[UNCONFIRMED]);
+        shop.write(20, "n");
+        shop.expect(&first, 20);
+        relay.stop(LIMIT).unwrap().assert_success();
+
+        shop.write(5, "n");
+        shop.call("init").assert_said(0, &[UNCONFIRMED]);
+        shop.call("check").assert_said(5, &[UNCONFIRMED]);
+        let refused = shop.call("run --drain");
+        refused.assert_said(4, &[UNCONFIRMED]);
+        assert!(second.take(TOPIC).unwrap().is_empty());
+        shop.rig.confirm(&refused.log).assert_said(0, &["confirmed:"]);
+        shop.call("run --drain").assert_success();
+        assert_eq!(second.take(TOPIC).unwrap().len(), 5);
+
+        // The same command confirms no other change, not even the way back.
+        shop.rig.configure_unconfirmed(|_| original);
+        shop.rig.confirm(&refused.log).assert_said(4, &[UNCONFIRMED]);
+        shop.call("run --drain").assert_said(4, &[UNCONFIRMED]);
+    }
+}
+
+#[test]
+fn another_path_is_another_destination_and_a_rotated_secret_is_not() {
+    let (mut shop, receiver) = webhook_shop("wal");
+    let server = format!("http://127.0.0.1:{}", receiver.port());
+    set_url(&mut shop.rig, &format!("{server}/orders?token=old"));
+    let refused = shop.call("run --drain");
+    refused.assert_said(4, &[UNCONFIRMED]);
+    assert!(!refused.log.contains("/orders"), "{}", refused.log);
+    shop.rig.confirm(&refused.log).assert_success();
+    set_url(&mut shop.rig, &format!("{server}/orders?token=new"));
+    shop.call("run --drain").assert_success();
+
+    let file = shop.rig.walpost.folder().join("url");
+    set_url(&mut shop.rig, &format!("${{file:{}}}", file.display()));
+    for secret in ["old", "new"] {
+        std::fs::write(&file, format!("{server}/{secret}")).unwrap();
+        shop.call("run --drain").assert_success();
+    }
+}
+
+#[test]
+fn the_cluster_id_decides_for_kafka() {
+    let mut rig = Rig::ready("sink_cluster", &["public.outbox"]);
     let bootstrap = shared_kafka().bootstrap();
-    rig.configure(|config| config.kafka(&format!("{bootstrap},{bootstrap}")));
-    rig.call(&["check"]).assert_said(0, &["warning: [sink_changed]"]);
-    assert!(run_until_now(&rig, &[]).log.says("[sink_changed]"));
-    assert!(!run_until_now(&rig, &[]).log.says("[sink_changed]"));
+    let proxy = Proxy::to_port(bootstrap.rsplit(':').next().unwrap().parse().unwrap()).unwrap();
+    let alias = proxy.address().to_string();
+    rig.configure_unconfirmed(|config| config.kafka(&alias));
+    rig.run_until_now().assert_said(4, &[UNCONFIRMED]);
+    rig.configure_unconfirmed(|config| config.kafka(&format!("{bootstrap},{bootstrap}")));
+    rig.catch_up();
+    rig.configure_unconfirmed(|config| config.kafka(&alias));
+    rig.call(&["check"]).assert_success();
+    rig.catch_up();
+
+    // The notes of format 1, for another cluster behind the same address.
+    rig.sql(&format!(
+        r#"DELETE FROM walpost.destination WHERE sink = '';
+           INSERT INTO walpost.destination VALUES ('notes of slot ' || current_database(), 1, '',
+               '{{"details_1": {{"place": "kafka {}", "path": null, "cluster": "previous"}}}}')"#,
+        alias
+    ));
+    rig.call(&["check"]).assert_said(5, &["[sink_change_unconfirmed] … (cluster previous)"]);
+    let refused = rig.run_until_now();
+    refused.assert_said(4, &[UNCONFIRMED]);
+    rig.confirm(&refused.log).assert_success();
+    rig.catch_up();
+}
+
+#[test]
+fn leaving_stdout_needs_a_confirmation_only_while_that_relay_runs() {
+    for mode in ["wal", "poll"] {
+        let (mut shop, receiver) = webhook_shop(mode);
+        let original = shop.rig.config.clone();
+        shop.rig.use_stdout();
+        let printing = start(&shop.rig);
+        shop.rig.configure_unconfirmed(|_| original);
+        shop.call("run").assert_said(4, &[UNCONFIRMED]);
+        printing.stop(LIMIT).unwrap().assert_success();
+        eventually("the slot to be free", || shop.rig.walsender().is_none());
+        shop.write(3, "n");
+        shop.call("run --drain").assert_said(0, &["[sink_recorded]"]);
+        shop.expect(&receiver, 3);
+    }
 }
 
 #[test]

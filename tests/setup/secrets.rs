@@ -66,11 +66,11 @@ fn an_unknown_address_is_no_change_of_the_destination() {
     let without_secrets = shop.config();
     // The relay has nothing to send, so it never connects to this address.
     let url = toml_string(&format!("http://127.0.0.1:{}/events", shop.postgres.endpoint().port()));
-    shop.configure(|config| to_webhook(config, &url).unset("sink.webhook", "token")).unwrap();
+    shop.walpost.configure(&to_webhook(shop.config(), &url).unset("sink.webhook", "token")).unwrap();
     let relay = shop.start_instance().unwrap();
-    assert!(!relay.log().contains("sink_changed"), "{}", relay.log());
+    assert!(!relay.log().contains("sink_recorded"), "{}", relay.log());
 
-    shop.configure(|_| without_secrets).unwrap();
+    shop.walpost.configure(&without_secrets).unwrap();
     call(&shop, "status").assert_said(0, &["status:     healthy\n"]);
 }
 

@@ -228,8 +228,18 @@ impl Rig {
         topic
     }
 
-    /// Changes the configuration for processes that start from now on.
+    /// Changes the configuration for processes that start from now on. Another broker counts as confirmed.
     pub(crate) fn configure(&mut self, change: impl FnOnce(Config) -> Config) {
+        let previous = self.config.clone();
+        self.configure_unconfirmed(change);
+        if let Some(sql) = self.config.sql_to_replace_sink(&previous) {
+            // It fails before the first `init`.
+            let _ = self.database.psql(&sql);
+        }
+    }
+
+    /// Changes only the configuration, so that the relay notices another destination.
+    pub(crate) fn configure_unconfirmed(&mut self, change: impl FnOnce(Config) -> Config) {
         self.config = change(self.config.clone());
         self.walpost.configure(&self.config).unwrap();
     }
@@ -294,6 +304,14 @@ impl Rig {
     #[track_caller]
     pub(crate) fn init(&self) {
         self.call(&["init"]).assert_success();
+    }
+
+    /// Runs the `init --confirm` that a text suggests first.
+    #[track_caller]
+    pub(crate) fn confirm(&self, text: &str) -> Ended {
+        let (_, rest) = text.split_once("--confirm ").unwrap_or_else(|| panic!("no confirmation in: {text}"));
+        let name = rest.split(|c: char| c.is_whitespace() || "\";".contains(c)).next().unwrap();
+        self.call(&["init", "--confirm", name])
     }
 
     /// Runs a command and waits for it to exit.

@@ -285,8 +285,8 @@ fn rows_that_went_to_stdout_are_not_proven_for_kafka() {
     rig.init();
     insert(&rig, "printed", 1, "0");
     rig.catch_up();
-    rig.configure(|config| config.kafka(shared_kafka().bootstrap()));
-    assert!(rig.catch_up().log.says("[sink_changed]"));
+    rig.configure_unconfirmed(|config| config.kafka(shared_kafka().bootstrap()));
+    assert!(rig.catch_up().log.says("[sink_recorded]"));
     prune_published(&rig).assert_said(0, &["removed 0 rows", "1 row: not proven"]);
 }
 
@@ -302,8 +302,10 @@ fn reads_the_fixtures_of_format_1() {
     rig.drop_slot();
     let fill = ["repair", "--fill", "--since", "1s", "--by", "created_at", "--rows-are-kept", "--yes"];
     rig.sql("UPDATE events SET created_at = '2020-01-01'");
-    rig.call(&fill).assert_said(0, &["2 rows published"]);
-    assert!(rig.catch_up().log.says("[sink_changed] … kafka old:9092"));
+    let refused = rig.call(&fill);
+    refused.assert_said(4, &["[sink_change_unconfirmed] … kafka old:9092"]);
+    rig.call(&[&fill[..], &["--confirm-sink-change"]].concat()).assert_said(0, &["2 rows published"]);
+    rig.catch_up();
     prune_published(&rig).assert_success();
     assert_eq!(keys(&rig), "listed");
 }

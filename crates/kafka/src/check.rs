@@ -107,10 +107,21 @@ pub fn request_timeout(settings: &Settings) -> Duration {
     Duration::from_millis(settings.get("request.timeout.ms").parse().unwrap_or_default())
 }
 
-/// Returns the last partition count of each topic that a producer with these settings has seen.
-#[must_use]
-pub fn seen_partitions(settings: &Settings) -> BTreeMap<String, usize> {
-    settings.seen_partitions().counts().clone()
+/// Asks for the [cluster's ID](Settings::cluster_id), unless this process has done so before. It waits only a few seconds,
+/// because a relay also starts while the brokers are unreachable.
+pub async fn identify_cluster(settings: &Settings) {
+    if settings.cluster_answer().get().is_some() {
+        return;
+    }
+    let (sender, answer) = tokio::sync::oneshot::channel();
+    let requested = settings.clone();
+    // The answer does not wait for the client to close.
+    tokio::task::spawn_blocking(move || {
+        if let Ok(client) = Client::new(&requested, Context::quiet(&requested)) {
+            let _ = sender.send(cluster_id(&client, Instant::now() + LIMIT_WHEN_DOWN));
+        }
+    });
+    let _ = settings.cluster_answer().set(answer.await.ok().flatten());
 }
 
 /// Returns the partition counts of those topics that the brokers describe within a few seconds.

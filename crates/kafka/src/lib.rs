@@ -48,5 +48,5 @@ pub use producer::record::is_legal_topic;
 pub use reader::events::{Consumed, TopicReader};
 pub use reader::stable_offset::settle_topic;
 pub use reader::{LastValues, ReadError, read_topic};
-pub use settings::{Limits, Redating, SettingError, Settings, TopicCreation};
+pub use settings::{KeyPartitions, Limits, Redating, SettingError, Settings, TopicCounts, TopicCreation};
 pub use transaction::Transactional;

@@ -3,6 +3,7 @@
 //! Properties have librdkafka's names and are passed through unchanged. [`validation`] validates them.
 
 mod error;
+mod learned;
 mod max_clients;
 pub(crate) mod properties;
 pub(crate) mod secret_files;
@@ -15,10 +16,12 @@ mod validation;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use error::SettingError;
+use learned::Learned;
+pub use learned::{KeyPartitions, TopicCounts};
 pub(crate) use max_clients::MAX_CLIENTS;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 pub use topic_creation::TopicCreation;
@@ -58,27 +61,8 @@ pub struct Settings {
     tokens: Tokens,
     topic_creation: Option<Arc<TopicCreation>>,
     redating: Redating,
-    seen_partitions: SeenPartitions,
+    learned: Learned,
 }
-
-/// The last partition count of each topic that a producer has seen. Copies of the settings share it.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct SeenPartitions(Arc<Mutex<BTreeMap<String, usize>>>);
-
-impl SeenPartitions {
-    pub(crate) fn counts(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The counts are no setting, so they never make two settings differ.
-impl PartialEq for SeenPartitions {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for SeenPartitions {}
 
 /// Default properties. The delivery guarantees depend on the first five.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -150,7 +134,7 @@ impl Settings {
         if errors.is_empty() {
             let secret_files = BTreeMap::new();
             let tokens = Tokens::default();
-            let seen_partitions = SeenPartitions::default();
+            let learned = Learned::default();
             Ok(Self {
                 properties,
                 secret_files,
@@ -159,7 +143,7 @@ impl Settings {
                 tokens,
                 topic_creation: None,
                 redating: Redating::Never,
-                seen_partitions,
+                learned,
             })
         } else {
             Err(errors)
@@ -245,8 +229,20 @@ impl Settings {
         Duration::from_millis(parsed(&self.properties, name).or_else(default).unwrap_or(0))
     }
 
-    pub(crate) fn seen_partitions(&self) -> &SeenPartitions {
-        &self.seen_partitions
+    /// Returns the partition counts that all producers with these settings use.
+    #[must_use]
+    pub fn key_partitions(&self) -> &Arc<KeyPartitions> {
+        &self.learned.key_partitions
+    }
+
+    /// Returns the cluster's ID, if [`identify_cluster`](crate::check::identify_cluster) has learned it.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.learned.cluster_id.get()?.as_deref()
+    }
+
+    pub(crate) fn cluster_answer(&self) -> &OnceLock<Option<String>> {
+        &self.learned.cluster_id
     }
 
     /// Returns a copy with one property set, without validation.

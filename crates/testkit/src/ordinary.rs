@@ -223,9 +223,14 @@ impl Ordinary {
         self.config.clone()
     }
 
-    /// Changes the file for the commands and instances that start from now on.
+    /// Changes the file for the commands and instances that start from now on. Another broker counts as confirmed.
     pub fn configure(&mut self, change: impl FnOnce(Config) -> Config) -> Result<(), Error> {
-        self.config = change(self.config());
+        let config = change(self.config());
+        if let Some(sql) = config.sql_to_replace_sink(&self.config) {
+            // It fails before the first `init`.
+            let _ = self.sql(Role::Administrator, &sql);
+        }
+        self.config = config;
         Ok(self.walpost.configure(&self.config)?)
     }
 

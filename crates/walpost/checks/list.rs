@@ -143,7 +143,7 @@ list! {
         WarnsFor(&[Relay, AfterSetUp]), OnlyBefore(FirstEvent);
     records::changes: Database, Setup, [Check, Status], NotInRelay(RelaySeesIt);
     // Only a start is refused, because the steps of a switch begin with `init`.
-    records::changes: Poll, Setup, [AfterSetUp], WarnsFor(&[AfterSetUp]);
+    records::changes: Database, Setup, [AfterSetUp], WarnsFor(&[AfterSetUp]);
     records::active_instance: Wal, Setup, [Check, Status, Wait], NotInRelay(RelaySeesIt);
     neighbours::different_standbys: Wal, Setup, [Check, Status, Relay];
     rows::trial: Database, Setup, [Check, Status], NotInRelay(ReadsRows);
@@ -165,7 +165,7 @@ list! {
     servers::transactions: Broker, Setup, [Check, Start], WarnsFor(&[Start]);
     servers::envelopes: Host, Advice, [Check];
     servers::refused_events: Host, Advice, [Check];
-    servers::topic_partitions: Broker, Setup, [Check, Start];
+    servers::topic_partitions: Broker, Setup, [Check];
     servers::registries: Registry, Setup, [Check, Takeover];
 }
 

@@ -3,7 +3,8 @@
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::objects::{Object, RelayTable};
 
-use super::{Checked, Context};
+use super::{Checked, Context, User};
+use crate::operations::reconfiguring::confirmation::Review;
 use crate::backends::discards;
 use crate::operations::reconfiguring::profile::Profile;
 use crate::operations::reconfiguring::{destination, switch};
@@ -34,7 +35,10 @@ pub(super) async fn changes(context: &Context) -> Checked {
     if !is_set_up(context).await? {
         return Ok(Vec::new());
     }
-    destination::changes(context.sql().await?, &context.configured).await
+    if context.user == User::Check {
+        destination::identify(&context.configured).await;
+    }
+    Ok(Review::of(context.sql().await?, &context.configured).await?.findings())
 }
 
 /// Reports the events that a topic without subscribers may have discarded.

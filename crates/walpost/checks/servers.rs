@@ -17,7 +17,7 @@ use crate::config::settings::SinkSettings;
 use crate::config::settings::Store;
 use crate::operations::checking::{sink_check, trial};
 use crate::operations::monitoring::endpoint::{self, Readiness};
-use crate::operations::reconfiguring::observed;
+use crate::operations::reconfiguring::partitions::{self, Added};
 use crate::registry::{FetchError, PLACEHOLDER_SUBJECT};
 
 /// The SQLSTATE `too_many_connections`.
@@ -156,13 +156,12 @@ pub(super) async fn transactions(context: &Context) -> Checked {
     Ok(Vec::new())
 }
 
-/// Warns about each topic that had another number of partitions when the relay last published to it.
+/// Warns about each topic with partitions that its keys do not use yet. The relay sees those itself.
 pub(super) async fn topic_partitions(context: &Context) -> Checked {
     let Some(sql) = context.connected() else { return Ok(Vec::new()) };
     // Other checks report a server that fails.
-    let recorded = observed::partitions(sql, &context.configured).await.unwrap_or_default();
-    let current = observed::current_partitions(&context.configured, &recorded).await;
-    Ok(observed::partition_changes(&recorded, &current))
+    let stored = partitions::last_counts(sql, &context.configured).await.unwrap_or_default();
+    Ok(partitions::added(&context.configured, &stored).await.iter().map(Added::finding).collect())
 }
 
 /// Checks each schema registry. A subject that depends on the row is unknown, so any subject is then requested.

@@ -25,6 +25,7 @@ fn effect_of(command: &Command) -> Effect {
     match command {
         Command::Init(init) if init.retire.is_some() || init.accept_gap.is_some() => Effect::Destroys,
         Command::Init(init) if init.alter_publication.is_some() || init.accept_discarded.is_some() => Effect::Destroys,
+        Command::Init(init) if !init.confirm.is_empty() => Effect::Destroys,
         Command::Repair(repair) if repair.has_recovery_option() => Effect::Destroys,
         Command::Import(import::Import::Debezium(options)) if options.has_position() => Effect::Destroys,
         Command::Checkpoint(Checkpoint::AdoptSlot(_) | Checkpoint::Forget(_) | Checkpoint::Copy(_))

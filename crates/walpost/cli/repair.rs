@@ -9,7 +9,6 @@ use super::events::Note;
 use super::{ConfigFile, duration, time, with_options};
 use crate::commands;
 use crate::exit::Exit;
-use crate::operations::reconfiguring::destination;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -66,7 +65,7 @@ pub(super) struct Repair {
     /// By default, dead_letter.on_bad_row decides whether such a row moves to the DLQ or stops the fill.
     #[arg(long, requires = "fill")]
     skip_bad: bool,
-    /// Allow the fill to use the stdout or null sink in place of the destination
+    /// Send the fill and all further events to the configured destination, although the relay had another
     #[arg(long, requires_all = ["fill", "yes"])]
     confirm_sink_change: bool,
     #[command(flatten)]
@@ -88,12 +87,12 @@ impl Repair {
         let accepts_deletes = self.accept_deletes;
         let confirms_sink = self.confirm_sink_change;
         let note = self.note.text.clone();
-        with_options(crate::config::Purpose::Sending, self.into_options(), async |mut settings, request| {
+        with_options(crate::config::Purpose::Sending, self.into_options(), async |settings, request| {
             if accepts_deletes {
                 return commands::accept_deletes(settings, request.is_agreed, note).await;
             }
             if confirms_sink {
-                destination::confirm(&mut settings).await?;
+                commands::confirm_sink(&settings).await?;
             }
             commands::repair_with(settings, request, note).await
         })

@@ -27,6 +27,13 @@ pub(super) struct Init {
     #[arg(long, value_name = "TOPIC", conflicts_with_all = SETUP_OPTIONS)]
     #[arg(conflicts_with_all = ["dry_run", "retire", "accept_gap", "alter_publication"])]
     pub(super) accept_discarded: Option<String>,
+    /// Only confirm this change, such as a new destination or added partitions
+    ///
+    /// The relay and `walpost check` name each change that needs a confirmation. Use the relay's new configuration, and
+    /// repeat the option for several changes.
+    #[arg(long, value_name = "NAME", conflicts_with_all = SETUP_OPTIONS)]
+    #[arg(conflicts_with_all = ["dry_run", "retire", "accept_gap", "accept_discarded", "alter_publication"])]
+    pub(super) confirm: Vec<String>,
     /// Only change the publication, while the relay keeps running
     ///
     /// The same transaction records that no row was skipped, so walpost reports no gap. Add --dry-run for the SQL.
@@ -73,6 +80,9 @@ impl Init {
         }
         if let Some(topic) = &self.accept_discarded {
             return commands::accept_discarded(settings, topic).await;
+        }
+        if !self.confirm.is_empty() {
+            return commands::confirm(settings, &self.confirm).await;
         }
         if let Some(change) = self.alter_publication {
             return commands::alter_publication(settings, change.into(), &self.unaffected_slot, self.dry_run).await;

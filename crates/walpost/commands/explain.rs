@@ -39,7 +39,8 @@ use crate::hint::{command, quoted};
 use crate::operations::error::SetupError;
 use crate::operations::monitoring::slot_copy;
 use crate::operations::reading::{preview, selection};
-use crate::operations::reconfiguring::{destination, orphaned_dlq};
+use crate::operations::reconfiguring::confirmation::Review;
+use crate::operations::reconfiguring::orphaned_dlq;
 use crate::operations::recovering::backfill;
 use crate::operations::rows::state::{Evidence, States, TableStates};
 use crate::operations::rows::tables::{self, Readable};
@@ -158,8 +159,8 @@ async fn read_progress(sql: &sql::Session, settings: &Settings) -> Result<Option
 }
 
 async fn check_setup(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
-    let (changes, dlq) = tokio::join!(destination::changes(sql, settings), check_dlq(sql, settings));
-    for finding in changes? {
+    let (changes, dlq) = tokio::join!(Review::of(sql, settings), check_dlq(sql, settings));
+    for finding in changes?.findings() {
         output::warning(&finding.into());
     }
     dlq?;

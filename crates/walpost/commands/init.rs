@@ -1,5 +1,6 @@
 //! `walpost init`: creates the missing database objects and the first checkpoint.
 
+pub(super) mod confirm;
 mod poll;
 pub(super) mod publication;
 pub(super) mod records;
@@ -24,12 +25,15 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::long_reads;
-use crate::operations::reconfiguring::triggers;
+use crate::operations::reconfiguring::{confirmation, triggers};
 use crate::operations::setting_up::polled::Polled;
 use crate::operations::setting_up::setup::{Preparation, create_dlq_topic, needs_repair, refuse_foreign_code};
 use crate::operations::setting_up::wanted::Extras;
 use crate::output;
 use crate::report::{self, problems};
+
+/// The codes of the changes with which the relay does not start.
+const NEED_CONFIRMATION: [codes::Code; 2] = [codes::SINK_CHANGE_UNCONFIRMED, codes::TOPIC_PARTITIONS_CHANGED];
 
 /// The options of `walpost init`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -150,7 +154,7 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
         Some(position) => report!("stored the first checkpoint at {position} in {}", preparation.store.place()),
         None => report!("the checkpoint is unchanged"),
     }
-    preparation.ensure_no_abandoned_dead_letters(settings).await?;
+    confirmation::ensure_no_abandoned_dead_letters(preparation.session(), settings).await?;
     Ok(Progress::Complete)
 }
 
@@ -202,6 +206,8 @@ async fn finish(settings: &Settings) -> Result<(), SetupError> {
         report!("Next: follow the steps in `walpost man --read polling#switching-modes`");
     } else if findings.iter().any(|finding| finding.code == codes::POLL_DELETES_UNDECIDED) {
         output::report(Hint::new("Next: set poll.unsent_deletes, and then run: ").walpost("init"));
+    } else if findings.iter().any(|finding| NEED_CONFIRMATION.contains(&finding.code)) {
+        report!("Next: confirm the change above, or undo it");
     } else {
         output::report(Hint::new("Next: ").walpost("run"));
     }

@@ -19,9 +19,11 @@ use walpost_core::problem::hint::Hint;
 use walpost_core::record::Record;
 use walpost_core::util::backoff::Backoff;
 
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::reconfiguring::partitions;
 use crate::output;
 use crate::runtime::signals::Stop;
 use crate::runtime::table_session::seed;
@@ -58,7 +60,10 @@ pub(super) struct Sender<'a> {
 }
 
 impl<'a> Sender<'a> {
-    pub(super) fn open(settings: &Settings, position: &'a Cell<Position>) -> Result<Self, CommandError> {
+    pub(super) async fn open(settings: &Settings, position: &'a Cell<Position>) -> Result<Self, CommandError> {
+        if settings.kafka().is_some() {
+            partitions::load(&settings.connect(STATEMENT_TIMEOUT).await?, settings).await?;
+        }
         log::start(settings.log());
         let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
         let sink = SelectedSink::open_without_transactions(settings);

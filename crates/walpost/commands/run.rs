@@ -15,13 +15,14 @@ use super::Outcome;
 use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::checking::redactions;
 use crate::operations::setting_up::polled::{Polled, require_wal};
 use crate::report::Route;
 use crate::runtime::drain::{Drain, until_stalled};
 use crate::runtime::signals::{Stop, start_deadline, within_deadline};
 use crate::runtime::supervisor::{Supervisor, takeover};
 use crate::runtime::table_session::seed;
-use crate::runtime::{checker, dlq_age, guard, partitions, poll, problem_record, retention, systemd};
+use crate::runtime::{checker, dlq_age, guard, poll, problem_record, retention, systemd};
 use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
 use crate::telemetry::log::instance;
@@ -78,11 +79,14 @@ async fn relay_until(
     let status = SharedStatus::new(Clock::start());
     let stopper = Sender::new(false);
     let work = async {
-        let mut relay = Box::pin(partitions::recording(
-            settings,
-            &status,
-            relay(settings.clone(), end, status.clone(), stopper.clone()),
-        ));
+        let mut relay = Box::pin(async {
+            let relay = relay(settings.clone(), end, status.clone(), stopper.clone());
+            #[cfg(feature = "kafka")]
+            let relay = crate::runtime::partitions::recording(settings, &status, relay);
+            let outcome = relay.await;
+            redactions::record_last(settings).await;
+            outcome
+        });
         let watched = tokio::select! {
             outcome = &mut relay => return outcome.and_then(|exit| ended_by_itself(end, exit)),
             watched = watch(&status) => watched,

@@ -57,8 +57,6 @@ pub struct Settings {
     destination: Option<Destination>,
     /// The secrets that this command has no use for, and could not read.
     pub(crate) omitted: Omitted,
-    /// Whether the operator has passed `--confirm-sink-change`.
-    pub(crate) confirms_change: bool,
     dead_letter: DeadLetter,
     retention: Retention,
     reconcile: Reconcile,

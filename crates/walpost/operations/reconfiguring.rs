@@ -1,9 +1,11 @@
 //! Keeps a change to a relay's settings from losing events: another outbox, sink, mode, name or DLQ.
 
 pub(crate) mod added_outboxes;
+pub(crate) mod confirmation;
 pub(crate) mod destination;
 pub(crate) mod observed;
 pub(crate) mod orphaned_dlq;
+pub(crate) mod partitions;
 pub(crate) mod profile;
 pub(crate) mod publisher;
 pub(crate) mod switch;

@@ -47,6 +47,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::command;
 use crate::operations::history::{Audit, Entry};
+use crate::operations::reconfiguring::partitions;
 use crate::operations::reconfiguring::{added_outboxes, orphaned_dlq};
 use crate::operations::recovering::continuity::closing::Closing;
 use crate::operations::recovering::continuity::report;
@@ -104,6 +105,7 @@ pub(crate) async fn run(
 ) -> Result<Filled, CommandError> {
     let Plan { settings, diagnosis, analysis, request } = plan;
     let Some(since) = analysis.since else { return Err(impossible(&analysis.obstacles)) };
+    partitions::load(&diagnosis.sql, &diagnosis.configured).await?;
     let sink = SelectedSink::open_beside_dlq(&settings)
         .map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     let is_own =

@@ -30,7 +30,7 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::sink::SelectedSink;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
-use crate::operations::reconfiguring::{destination, switch};
+use crate::operations::reconfiguring::{confirmation, switch};
 use crate::operations::rows::origin;
 use crate::operations::setting_up::polled::Polled;
 use crate::runtime::signals::{Stop, until_stop};
@@ -97,7 +97,7 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             }
             sql.keep_facts();
             let table = polled.open(&sql, None).await?;
-            if let Some(refusal) = destination::refusal(&sql, polled.settings).await? {
+            if let Some(refusal) = confirmation::refusal(&sql, polled.settings).await? {
                 return Err(CommandError::refusal(&refusal).into());
             }
             if let Some(undecided) = polled.triggers(&sql, &table).await?.undecided() {
@@ -106,7 +106,9 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             // Before this instance joins, because a running poller shows that the switch has been made.
             switch::apply_discards(&sql, polled, &table).await?;
             let membership = Membership::start(polled, &sql, &table).await?;
-            destination::adopt(&sql, polled.settings, None).await?;
+            if let Err(refusal) = confirmation::adopt(&sql, polled.settings, None).await? {
+                return Err(CommandError::refusal(&refusal).into());
+            }
             origin::advance_sequences(&sql).await?;
             Ok((table, membership))
         };

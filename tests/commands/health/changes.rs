@@ -134,7 +134,7 @@ fn a_member_that_one_type_renames_is_reported_across_restarts() {
 
 #[test]
 #[ignore = "slow: restarts the relay"]
-fn changed_partitions_of_an_address_are_reported_once() {
+fn changed_partitions_of_an_address_need_a_confirmation() {
     const CHANGED: &str = "[topic_partitions_changed] … 2 … 3";
     for mode in ["wal", "poll"] {
         let (mut shop, receiver) = shop_and_receiver(mode);
@@ -142,8 +142,11 @@ fn changed_partitions_of_an_address_are_reported_once() {
         shop.set("sink.webhook", "partitions", "2");
         stop(start(&shop));
         shop.set("sink.webhook", "partitions", "3");
-        shop.call("check").assert_said(0, &[CHANGED]);
-        start(&shop).stop(LIMIT).unwrap().assert_said(0, &[CHANGED]);
+        shop.call("check").assert_said(5, &[CHANGED]);
+        let refused = shop.call("run");
+        refused.assert_said(4, &[CHANGED]);
+        shop.rig.confirm(&refused.log).assert_success();
+        stop(start(&shop));
         assert_quiet(&shop, CHANGED);
     }
 }
@@ -177,7 +180,12 @@ fn observations_of_version_1_apply() {
     mask(&mut shop, &["email"]);
     stop(start(&shop));
     shop.rig.sql(include_str!("../../fixtures/formats/observations-1.sql"));
-    let expected = ["[poll_rows_deleted] … (77)", "[redaction_stopped] … 400", "[topic_partitions_changed] … was 8"];
+    let unpartitioned = shop.rig.config.clone();
+    shop.set("sink.webhook", "url", "'http://127.0.0.1:1/{partition}'");
+    shop.set("sink.webhook", "partitions", "2");
+    shop.call("status").assert_said(10, &["[topic_partitions_changed] … was 8"]);
+    shop.rig.configure(|_| unpartitioned);
+    let expected = ["[poll_rows_deleted] … (77)", "[redaction_stopped] … 400"];
     shop.call("check").assert_said(0, &expected);
     shop.rig.sql("DELETE FROM walpost.history");
     assert_quiet(&shop, "[poll_rows_deleted]");

@@ -52,6 +52,7 @@ fn partitions_that_were_added_during_a_stop_are_reported() {
     rig.insert("key", 1, 1);
     rig.call(&["wait"]).assert_success();
     stop(relay);
+    rig.confirm(&rig.call(&["check"]).output).assert_success();
     assert!(!rig.call(&["check"]).output.says("[topic_partitions_changed]"));
 }
 

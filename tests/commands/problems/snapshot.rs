@@ -16,9 +16,8 @@ use crate::support::rig::{LIMIT, Rig, eventually};
 const COLUMNS: usize = 80;
 
 /// The test servers and their first rows cause these, whatever the problem is.
-const UNRELATED: [&str; 8] = [
+const UNRELATED: [&str; 7] = [
     "[rows_before_slot]",
-    "[sink_changed]",
     "[fsync_off]",
     "[synchronous_commit_off]",
     "[wal_retention_unlimited]",

@@ -195,13 +195,15 @@ fn added_partitions_get_events_without_a_failed_record() {
     let relay = start_with_full_pool(&rig);
     rig.call(&["wait"]).assert_success();
     rig.kafka.widen_topic(&rig.topic("0.order"), PARTITIONS + 24).unwrap();
-    // Added partitions move keys, so each burst needs new ones until the relay has the new count.
+    // The confirmation moves keys, so the later events have new ones.
     let mut bursts = 0;
     eventually("the new count", || {
         bursts += 1;
         write(&rig, &format!("burst{bursts}"), 50);
         relay.log().says("[topic_partitions_changed]")
     });
+    rig.confirm(&relay.log()).assert_success();
+    relay.wait_for_log("[topic_partitions_adopted]", LIMIT).unwrap();
     write_until(&rig, &relay, "later", FULL_POOL);
 
     rig.verdict(&rig.stdout_truth()).assert_clean(Repeats::Forbidden);

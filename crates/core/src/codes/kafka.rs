@@ -117,8 +117,10 @@ section! {
     TOPIC_CREATE_DENIED = "topic_create_denied": "The principal may not create the topic.";
     TOPIC_CREATE_FAILED = "topic_create_failed" (Passing): "The brokers refused to create the topic.";
     TOPIC_PARTITIONS_CHANGED = "topic_partitions_changed" (Lasting):
-        "The partition count changed, so keys now map to other partitions. A consumer that is behind can read a key \
-         out of order.";
+        "Another number of partitions would move keys, so it needs a \
+         [confirmation](kafka.md#changing-a-topics-partitions).";
+    TOPIC_PARTITIONS_ADOPTED = "topic_partitions_adopted":
+        "A topic's keys now use the confirmed number of partitions, or the lower one of a recreated topic.";
     TOPIC_SETTINGS_UNREADABLE = "topic_settings_unreadable":
         "The principal may not describe the topic's settings. Grant `DescribeConfigs`.";
     TOPIC_SINGLE_REPLICA = "topic_single_replica" (Lasting): "The topic has one replica, so it can lose records.";

@@ -26,7 +26,7 @@ section! {
             "Keep any active instance running. Fix the cause that the log gives, and run `walpost check`.");
     TAKEOVER_CHECK_PASSED = "takeover_check_passed": "The standby can take over again.";
     SINK_CHANGE_UNCONFIRMED = "sink_change_unconfirmed" (Lasting):
-        "The new sink would discard events, or abandon dead letters. Restore `sink.type`, or [confirm the \
+        "The configuration has another destination, or would abandon dead letters. Restore it, or [confirm the \
          change](checkpoints.md#change-the-sink).";
     MODE_CHANGE_UNCONFIRMED = "mode_change_unconfirmed" (Lasting):
         "The other mode has left a slot or dead letters. See [Switching modes](polling.md#switching-modes).";
@@ -35,12 +35,10 @@ section! {
     DISCARDED_ROWS_MARKED = "discarded_rows_marked":
         "The first start in poll mode has marked the rows that were dropped or erased as sent.";
     ANOTHER_RELAY_RUNNING = "another_relay_running" (Lasting):
-        "A relay with another destination or other filters is reading the same slot or table. Give each \
-         relay its own.";
+        "A relay with other filters is reading the same slot or table. Give each relay its own.";
     INSTANCE_DIFFERS = "instance_differs" (Lasting):
         "A running instance has another name, destination or filter, which is normal during an update.";
-    SINK_CHANGED = "sink_changed" (Lasting):
-        "The sink has another type or address than before. Earlier events are not published again.";
+    SINK_RECORDED = "sink_recorded": "The relay has a new destination. Earlier events are not published again.";
     SUPPORT_TABLE_MISSING = "support_table_missing" (Lasting):
         "A [table that protects events](upgrading.md#steps) is missing or not writable. Run `walpost \
          init`.";

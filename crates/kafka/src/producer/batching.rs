@@ -234,6 +234,16 @@ impl<T> Batcher<T> {
         self.topics[topic].count()
     }
 
+    /// Sets the count by which a topic's keys are hashed. Without one, they use all its partitions.
+    pub(crate) fn set_key_count(&mut self, topic: usize, key_count: Option<usize>) {
+        self.topics[topic].set_key_count(key_count);
+    }
+
+    /// Returns whether a topic's keys use partitions that the last lookup did not find.
+    pub(crate) fn lacks_key_partitions(&self, topic: usize) -> bool {
+        self.topics[topic].lacks_key_partitions()
+    }
+
     /// Registers a topic, whose partition count is not known yet. Topics are numbered from 0.
     pub(crate) fn add_topic(&mut self) {
         self.topics.push(Topic::new(self.queues.len()));

@@ -4,6 +4,8 @@
 //! first record, and then at librdkafka's metadata refresh interval. It also does so while idle, because that is when
 //! operators add partitions to topics whose order matters. A lookup for a record also creates a missing
 //! topic, if so configured.
+//!
+//! Keys are hashed by the count in [`KeyPartitions`], which added partitions do not change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +15,10 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 
-use walpost_core::codes;
-use walpost_core::problem::finding::Finding;
-use walpost_core::problem::lasting::{Lifetime, raise};
-
 use super::batching::Partitions;
 use super::topic_creation;
 use crate::client::Client;
-use crate::settings::{SeenPartitions, Settings};
+use crate::settings::{KeyPartitions, Settings};
 
 /// The time limit for one lookup. A failed lookup is retried with the next record, or at the next refresh if a count is
 /// already known.
@@ -35,6 +33,11 @@ const CURRENT_FOR: Duration = Duration::from_secs(1);
 
 /// How often, and how many times, to look for a topic that was just created.
 const CREATION_POLLS: (Duration, usize) = (Duration::from_millis(50), 100);
+
+/// A broker with outdated metadata can report too few partitions. A lower count must therefore last for this many further
+/// lookups, with this pause before each.
+const LOWER_COUNT_LOOKUPS: usize = 2;
+const LOWER_COUNT_PAUSE: Duration = Duration::from_millis(500);
 
 /// A topic's index, and its partitions if the lookup succeeded.
 pub(super) type Answer = (usize, Option<Partitions>);
@@ -78,8 +81,9 @@ pub(super) struct PartitionCounts {
     refresh_at: Option<Instant>,
     /// The settings, if missing topics are created.
     creator: Option<Arc<Settings>>,
-    /// The last count of each topic, including those that earlier clients saw.
-    last_seen: SeenPartitions,
+    key_partitions: Arc<KeyPartitions>,
+    /// The version of those counts that the producer has applied.
+    applied_version: u64,
 }
 
 impl PartitionCounts {
@@ -98,7 +102,8 @@ impl PartitionCounts {
             refresh_interval,
             refresh_at,
             creator: settings.topic_creation().map(|_| Arc::new(settings.clone())),
-            last_seen: settings.seen_partitions().clone(),
+            key_partitions: Arc::clone(settings.key_partitions()),
+            applied_version: 0,
         }
     }
 
@@ -133,6 +138,17 @@ impl PartitionCounts {
 
     pub(super) fn shared_name(&self, topic: usize) -> Arc<str> {
         Arc::clone(&self.topics[topic].name)
+    }
+
+    /// Returns the count by which a topic's keys are hashed, if this process or the database has one.
+    pub(super) fn for_keys(&self, topic: usize) -> Option<usize> {
+        self.key_partitions.for_keys(self.name(topic))
+    }
+
+    /// Returns whether stored counts have arrived since the last call.
+    pub(super) fn take_stored_change(&mut self) -> bool {
+        let version = self.key_partitions.version();
+        std::mem::replace(&mut self.applied_version, version) != version
     }
 
     /// Returns why the last lookup found a topic closed, unless this client has seen it open.
@@ -198,7 +214,8 @@ impl PartitionCounts {
             let topics = topics.to_vec();
             let sender = self.sender.clone();
             let creator = self.creator.clone();
-            tokio::task::spawn_blocking(move || look_up(&client, creator.as_deref(), topics, &sender));
+            let keys = Arc::clone(&self.key_partitions);
+            tokio::task::spawn_blocking(move || look_up(&client, creator.as_deref(), &keys, topics, &sender));
         }
     }
 
@@ -235,29 +252,21 @@ impl PartitionCounts {
         topic.answered_at = Some(Instant::now());
         topic.is_lookup_pending = false;
         topic.count = count.or(topic.count);
-        if let Some(partitions) = count
-            && let Some(before) = self.last_seen.counts().insert(topic.name.to_string(), partitions)
-            && before != partitions
-        {
-            let finding = partitions_changed(&topic.name, before, partitions);
-            raise!(finding, Lifetime::HOUR, topic = %topic.name, before, partitions);
+        if let Some(count) = count {
+            self.key_partitions.observe(&topic.name, count);
         }
         (index, found)
     }
 }
 
-/// Returns the warning about a topic whose number of partitions has changed.
-fn partitions_changed(topic: &str, before: usize, now: usize) -> Finding {
-    let message = format!(
-        "the topic had {before} partitions and now has {now}, so a consumer that has not caught up can read a key's \
-         new events before its old ones"
-    );
-    let hint = "let the consumers read the older events first";
-    Finding::warning(codes::TOPIC_PARTITIONS_CHANGED, format!("topic \"{topic}\""), message, hint)
-}
-
 /// Looks up one topic after another, until the receiver is dropped.
-fn look_up(client: &Client, creator: Option<&Settings>, topics: Vec<Topic>, answers: &UnboundedSender<Lookup>) {
+fn look_up(
+    client: &Client,
+    creator: Option<&Settings>,
+    keys: &KeyPartitions,
+    topics: Vec<Topic>,
+    answers: &UnboundedSender<Lookup>,
+) {
     for Topic { index, name: topic, is_needed, .. } in topics {
         let found = match (fetch_partitions(client, &topic), creator) {
             (Err(Code::UnknownTopicOrPartition), Some(settings))
@@ -267,10 +276,29 @@ fn look_up(client: &Client, creator: Option<&Settings>, topics: Vec<Topic>, answ
             }
             (found, _) => found,
         };
+        let found = found.and_then(|first| settle(keys, &topic, first, || fetch_partitions(client, &topic)));
         if answers.send((index, found)).is_err() {
             return;
         }
     }
+}
+
+/// Repeats a lookup that has found fewer partitions than the keys use. If that lasts, the topic was recreated.
+fn settle(
+    keys: &KeyPartitions,
+    topic: &str,
+    mut found: Partitions,
+    mut fetch: impl FnMut() -> Result<Partitions, Code>,
+) -> Result<Partitions, Code> {
+    for _ in 0..LOWER_COUNT_LOOKUPS {
+        if keys.for_keys(topic).is_none_or(|for_keys| for_keys <= found.count) {
+            return Ok(found);
+        }
+        std::thread::sleep(LOWER_COUNT_PAUSE);
+        found = fetch()?;
+    }
+    keys.lower(topic, found.count);
+    Ok(found)
 }
 
 /// Polls for a new topic, because Kafka does not signal when all brokers have learned of it.
@@ -299,4 +327,22 @@ fn fetch_partitions(client: &Client, topic: &str) -> Result<Partitions, Code> {
     }
     let are_replicated = partitions.iter().any(|partition| partition.replicas().len() > 1);
     Ok(Partitions { count: partitions.len(), are_replicated })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_follow_only_a_lower_count_that_lasts() {
+        let partitions = |count| Partitions { count, are_replicated: false };
+        for (answers, for_keys) in [(&[12][..], 6), (&[3, 6], 6), (&[3, 3, 6], 6), (&[3, 3, 3], 3)] {
+            let keys = KeyPartitions::default();
+            keys.observe("orders", 6);
+            let mut later = answers[1..].iter();
+            let found = settle(&keys, "orders", partitions(answers[0]), || Ok(partitions(*later.next().unwrap())));
+            assert_eq!(found.unwrap().count, *answers.last().unwrap());
+            assert_eq!(keys.for_keys("orders"), Some(for_keys), "{answers:?}");
+        }
+    }
 }

@@ -15,7 +15,7 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, raise};
 use walpost_core::record::Record;
 
-use super::batching::{Batch, Entry, FIRST_CLIENT, Partitions};
+use super::batching::{Batch, Destination, Entry, FIRST_CLIENT, Partitions};
 use super::cause::PurgeCause;
 use super::record::{message_of, undelivered};
 use super::{Producer, Reported};
@@ -58,9 +58,9 @@ impl Producer {
         let queue = self.batcher.queue_for(topic, destination);
         let is_idle = self.batcher.is_idle(queue);
         let was_idle = self.batcher.outstanding() == 0;
-        // The partition that a row names may have been added since the last lookup.
+        // The partition that a row names may have been added since the last lookup, and so may the confirmed ones.
         let is_out_of_range = self.batcher.is_out_of_range(topic, destination);
-        if is_out_of_range && !self.counts.confirm(topic) {
+        if (is_out_of_range || self.batcher.lacks_key_partitions(topic)) && !self.counts.confirm(topic) {
             self.awaits_lookup = true;
             return Err(Refusal::Full);
         }
@@ -72,7 +72,8 @@ impl Producer {
         }
         if may_be_rejected {
             let partition = self.batcher.partition(queue);
-            let produced = self.produce(FIRST_CLIENT, topic, partition, Slot { queue, position: 0 }, &message);
+            let produced =
+                self.produce(FIRST_CLIENT, topic, partition, destination, Slot { queue, position: 0 }, &message);
             if let Err(code) = produced {
                 if self.may_succeed_with_new_client(queue, &message.error(code, &record.topic)) {
                     self.client().context().shut();
@@ -190,8 +191,12 @@ impl Producer {
     /// Returns whether an error may come from a client's outdated metadata. Such a record counts as withdrawn, and the
     /// next client looks up its topic again.
     fn may_succeed_with_new_client(&self, queue: usize, error: &DeliveryError) -> bool {
-        // A record without a partition follows a failed lookup, so its error is current.
-        let Some(partition) = self.batcher.partition(queue) else { return false };
+        // A record without a partition follows a failed lookup, so its error is current. Only the count for its key may
+        // be that of a topic that was recreated since.
+        let Some(partition) = self.batcher.partition(queue) else {
+            let has_key_count = self.settings.key_partitions().for_keys(&error.topic).is_some();
+            return error.code == Code::UnknownPartition && error.partition.is_none() && has_key_count;
+        };
         let is_from_extra_client = self.batcher.sender_of(queue).is_some_and(|client| client != FIRST_CLIENT);
         // If the topic was deleted, the next lookup creates it.
         let is_recreated = self.creates_topics || self.settings.topic_creation().is_some();
@@ -213,12 +218,12 @@ impl Producer {
             sender.adjust_batch_size(sends_at_once, self.batcher.max_batch_records());
         }
         let mut is_rejected = false;
-        for (position, Entry { record: message, .. }) in entries.into_iter().enumerate() {
+        for (position, Entry { record: message, destination, .. }) in entries.into_iter().enumerate() {
             let slot = Slot { queue, position };
             let produced = if is_rejected {
                 Err(Code::PurgeQueue)
             } else {
-                self.produce(client, topic, partition, slot, &message)
+                self.produce(client, topic, partition, destination, slot, &message)
             };
             if let Err(code) = produced {
                 is_rejected = true;
@@ -229,16 +234,24 @@ impl Producer {
         }
     }
 
+    /// Places a key after a failed lookup. The client would hash it by the topic's present count.
+    fn partition_of_key(&self, topic: usize, destination: Destination) -> Option<i32> {
+        let Destination::Hash(hash) = destination else { return None };
+        i32::try_from(usize::try_from(hash).ok()?.checked_rem(self.counts.for_keys(topic)?)?).ok()
+    }
+
     fn produce(
         &mut self,
         client: usize,
         topic: usize,
         partition: Option<i32>,
+        destination: Destination,
         slot: Slot,
         message: &Message,
     ) -> Result<(), Code> {
+        let chosen = partition.or_else(|| self.partition_of_key(topic, destination));
         let sender = self.pool.sender(client).ok_or(Code::PurgeQueue)?;
-        sender.produce(self.counts.name(topic), partition, slot, message)?;
+        sender.produce(self.counts.name(topic), chosen, slot, message)?;
         self.retention.on_sent(slot, topic, message.timestamp_ms);
         if partition.is_none() {
             self.counts.request(topic);
@@ -273,6 +286,11 @@ impl Producer {
     }
 
     fn apply_counts(&mut self) {
+        if self.counts.take_stored_change() {
+            for topic in 0..self.counts.len() {
+                self.batcher.set_key_count(topic, self.counts.for_keys(topic));
+            }
+        }
         while let Some((topic, partitions)) = self.counts.try_next() {
             self.on_lookup(topic, partitions);
         }
@@ -286,6 +304,7 @@ impl Producer {
         {
             self.retire_extra_clients("a topic's number of partitions has changed");
         }
+        self.batcher.set_key_count(topic, self.counts.for_keys(topic));
         if !self.defer_topic(topic) {
             self.batcher.on_lookup(topic, partitions);
         }

@@ -139,6 +139,36 @@ pub async fn observe(session: &Session, source: &str, name: &str, value: &impl S
     write(session, &update).await
 }
 
+/// Changes one count in an observation that has several. Returns `false` if the stored count is not `before`.
+///
+/// # Errors
+/// The session has ended, or the table is locked.
+pub async fn replace_count(
+    session: &Session,
+    source: &str,
+    name: &str,
+    key: &str,
+    before: Option<usize>,
+    count: usize,
+) -> Result<bool, Error> {
+    if !RelayTable::Publisher.is_usable(session).await? {
+        return Ok(false);
+    }
+    let name = quote_literal(name);
+    let key = quote_literal(key);
+    let update = format!(
+        "{BACKGROUND_WRITE};
+         UPDATE walpost.publisher
+         SET observed = observed
+             || jsonb_build_object({name}, coalesce(observed -> {name}, '{{}}') || jsonb_build_object({key}, {count}))
+         WHERE source = {} AND observed -> {name} ->> {key} IS NOT DISTINCT FROM {}
+         RETURNING true",
+        quote_literal(source),
+        before.map_or("NULL".to_owned(), |before| format!("'{before}'")),
+    );
+    Ok(!session.text_rows(&update).await?.is_empty())
+}
+
 /// Starts the name of the observation by which an instance shows that it has not stopped cleanly. It is part of a stored
 /// format. Each instance has its own, because one that stops clears it only after its successor has set another.
 const RUNNING: &str = "running_1 ";

@@ -120,6 +120,23 @@ impl Config {
         self.set("sink", "type", &toml_string(name))
     }
 
+    /// Returns the SQL that makes a relay accept this sink in place of the previous configuration's, as if it had been set
+    /// up with it. There is none for `stdout` and `null`, so that no test discards events by accident.
+    #[must_use]
+    pub fn sql_to_replace_sink(&self, previous: &Self) -> Option<String> {
+        let sink = self.sections.get("sink")?.get("type")?.trim_matches(['"', '\'']);
+        if ["stdout", "null"].contains(&sink) || previous.address().is_empty() || previous.address() == self.address() {
+            return None;
+        }
+        Some(format!("UPDATE walpost.destination SET sink = '{sink}', place = '{sink}' WHERE sink <> ''"))
+    }
+
+    fn address(&self) -> Vec<&String> {
+        const KEYS: &str = "type bootstrap.servers url queue_url topic_arn exchange stream subject endpoint project";
+        let sections = self.sections.iter().filter(|(name, _)| name.starts_with("sink"));
+        sections.flat_map(|(_, values)| KEYS.split(' ').filter_map(|key| values.get(key))).collect()
+    }
+
     /// Sets any key. `value` must be valid TOML.
     #[must_use]
     pub fn set(mut self, section: &str, key: &str, value: &str) -> Self {

@@ -75,7 +75,7 @@ pub(super) async fn missing(
         }
     }
     let position = Cell::new(Position::default());
-    let mut sender = Sender::open(settings, &position)?;
+    let mut sender = Sender::open(settings, &position).await?;
     // A new position gives each event a new deduplication ID, because the destination may have seen the old one.
     let positioned = |mut record: Record| {
         record.identity.commit_lsn = place_of(now);

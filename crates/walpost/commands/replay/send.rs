@@ -37,7 +37,7 @@ pub(super) async fn run(
     erasures: i64,
 ) -> Result<u64, CommandError> {
     let tracker = Tracker { settings, entry, progress, position: Cell::new(progress.position) };
-    let mut sender = Sender::open(settings, &tracker.position)?;
+    let mut sender = Sender::open(settings, &tracker.position).await?;
     sender.skips_bad = progress.request.skips_bad;
     let header = Header { name: REPLAY_HEADER.into(), value: Some(progress.started_at.clone().into()) };
     let to: Option<Arc<str>> = progress.request.to.as_deref().map(Arc::from);

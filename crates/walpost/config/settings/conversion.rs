@@ -89,7 +89,6 @@ pub(in crate::config) fn from_file(
         sink: sink?,
         destination: destination?,
         omitted: omitted.clone(),
-        confirms_change: false,
         dead_letter: dead_letter?,
         retention: retention?,
         limits: limits?,

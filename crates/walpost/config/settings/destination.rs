@@ -80,6 +80,12 @@ impl Settings {
         !self.omitted.has_brokers() && self.destination().is_none_or(|destination| !destination.address.is_empty())
     }
 
+    /// Returns whether this command could read all secrets of the sink.
+    #[cfg(feature = "kafka")]
+    pub(crate) fn can_log_in_to_sink(&self) -> bool {
+        !self.omitted.has_sink_login()
+    }
+
     /// Returns whether walpost can read the published events back, as `reconcile` does.
     pub(crate) fn can_read_back(&self) -> bool {
         self.kafka().is_some() || self.destination().is_some_and(|destination| destination.kind.has_reader)
@@ -135,6 +141,20 @@ impl Destination {
         parts.extend(self.values.text("subject"));
         parts.extend(self.values.text("partitions").filter(|count| *count != "0"));
         parts.join(" ")
+    }
+
+    /// Returns what selects the receiver beyond the address: a webhook's path, or the subject of NATS. The path of a URL
+    /// from a file counts as a secret, because the running relay follows that file.
+    pub(crate) fn path(&self) -> Option<String> {
+        if let Some(subject) = self.values.text("subject") {
+            return Some(subject.to_owned());
+        }
+        if self.kind.name != walpost_webhook::KIND.name || self.templates.text("url").is_some() {
+            return None;
+        }
+        let (_, after_scheme) = self.values.text("url")?.split_once("://")?;
+        let before_query = after_scheme.split(['?', '#']).next()?;
+        Some(before_query.split_once('/').map_or("", |(_, path)| path).to_owned())
     }
 
     /// Returns the value of `partitions`, which is 0 if the address has no `{partition}`.

@@ -1,158 +1,196 @@
 //! Keeps a changed sink from consuming events that the previous one still expects.
 //!
-//! A slot and a polled table each have one position, whichever sink reads from it. Events that go to `stdout` or `null`
-//! therefore never reach the broker, so that change needs a confirmation. Any other change is only logged.
+//! A slot and a polled table each have one position, whichever sink reads from it. So only an instance with the recorded
+//! destination may publish, and a confirmation replaces that record. Nobody expects the events of `stdout` or `null`
+//! once that relay has stopped, so leaving those needs no confirmation.
+
+use std::collections::BTreeSet;
 
 use walpost_core::codes;
 use walpost_core::continuity::Occasion;
-use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
-use walpost_core::problem::lasting::{self, Lifetime, log_finding};
-
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::destination::{self, Destination};
 
+use super::confirmation::{self, Change};
+use super::profile::{Profile, digest};
 use super::publisher::source;
-use crate::backends::database::STATEMENT_TIMEOUT;
+use super::{partitions, switch};
 use crate::config::Settings;
 use crate::config::settings::{Backfill, Sink};
-use crate::exit::CommandError;
-use crate::operations::reconfiguring::observed::{self, ADDRESS_PARTITIONS};
-use crate::operations::reconfiguring::switch;
+use crate::operations::error::SetupError;
 use crate::operations::recovering::{backfill, continuity};
 use crate::operations::rows::coverage;
 
-/// Returns an error for each change of the sink or the mode that needs a confirmation, and a warning for any other.
-pub(crate) async fn changes(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
-    let previous = previous(sql, settings).await?;
-    let has_left_kafka = has_left_kafka(settings, previous.as_ref());
-    let mut findings = Vec::from_iter(sink_change(settings, previous));
-    findings.extend(switch::findings(sql, settings, has_left_kafka).await?);
-    for finding in findings.iter_mut().filter(|_| settings.confirms_change) {
-        finding.severity = Severity::Warning;
-        finding.hint = Hint::default();
-    }
-    findings.extend(partition_change(sql, settings).await?);
-    Ok(findings)
-}
+const KAFKA: &str = "kafka";
 
-/// Warns that `{partition}` in an address now moves keys.
-async fn partition_change(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
-    let Some(destination) = settings.destination() else { return Ok(None) };
-    let now = destination.partitions();
-    let before: Option<u32> = observed::load(sql, settings, ADDRESS_PARTITIONS).await?;
-    let Some(before) = before.filter(|before| *before != now) else { return Ok(None) };
-    let message = format!(
-        "the setting was {before} and is now {now}, so a consumer that has not caught up can read a key's new events \
-         before its old ones"
-    );
-    let subject = format!("sink.{}.partitions", settings.sink_type());
-    Ok(Some(Finding::warning(
-        codes::TOPIC_PARTITIONS_CHANGED,
-        subject,
-        message,
-        "let the consumers read the older events first",
-    )))
-}
+/// Every regional endpoint of Pub/Sub ends with this, and serves the same topics.
+const PUBSUB_HOST: &str = "pubsub.googleapis.com";
 
-/// Returns the error for open dead letters in Kafka that this configuration cannot reach.
-pub(crate) async fn abandoned_dead_letters(
+/// Returns the change from the previous destination to the configured one, if it needs a confirmation.
+pub(super) async fn change(
     sql: &sql::Session,
     settings: &Settings,
-) -> Result<Option<Finding>, PostgresError> {
-    let has_left_kafka = has_left_kafka(settings, previous(sql, settings).await?.as_ref());
-    switch::abandoned_topic(sql, settings, has_left_kafka).await
-}
-
-fn has_left_kafka(settings: &Settings, previous: Option<&Destination>) -> bool {
-    settings.kafka().is_none() && previous.is_some_and(|previous| previous.sink == "kafka")
-}
-
-fn sink_change(settings: &Settings, previous: Option<Destination>) -> Option<Finding> {
+    previous: Option<&Destination>,
+) -> Result<Option<Change>, PostgresError> {
+    let Some(previous) = previous else { return Ok(None) };
+    if previous.cluster.is_some() && !is_same(previous, &current(settings)) {
+        identify(settings).await;
+    }
     let current = current(settings);
-    let previous = previous.filter(|previous| *previous != current)?;
-    if previous.sink == current.sink && !settings.knows_sink_address() {
-        return None;
+    if is_same(previous, &current) || (is_local(previous) && !is_running(sql, settings, previous).await?) {
+        return Ok(None);
     }
-    let source = source(settings);
-    let moved = format!("the events of {source} went to {}, and would now go to {}", previous.place, current.place);
-    if is_broker(&previous) && !is_broker(&current) {
-        let message = format!("{moved}, so the broker would never receive them");
-        let remedy = Hint::new(
-            "restore sink.type, or confirm the change by adding --confirm-sink-change once. To look at records, run: ",
-        )
-        .walpost("tail");
-        return Some(Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "sink.type", message, remedy));
-    }
-    let message = format!("{moved}, and earlier events are not published again");
-    Some(Finding::warning(codes::SINK_CHANGED, "sink", message, backfill_remedy(settings)))
+    let message = format!(
+        "the events of {} go to {}, and this configuration would take them for {}",
+        source(settings),
+        describe(previous, &current),
+        describe(&current, previous)
+    );
+    let alternative = if is_local(previous) {
+        Hint::new("stop the running relay first")
+    } else if is_local(&current) {
+        Hint::new("to look at records without consuming them, run: ").walpost("tail")
+    } else {
+        Hint::new("a second destination needs WAL mode and its own source.slot")
+    };
+    let finding = Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "sink", message, alternative);
+    Ok(Some(Change::new(name(previous, &current), finding, "to send all further events to the new destination")))
 }
 
-/// A backfill keeps its progress, so the new sink lacks the rows that it has already published.
-fn backfill_remedy(settings: &Settings) -> String {
+/// Describes a destination with what distinguishes it from another.
+fn describe(destination: &Destination, other: &Destination) -> String {
+    let place = &destination.place;
+    match destination {
+        Destination { cluster: Some(cluster), .. } => format!("{place} (cluster {cluster})"),
+        Destination { path: Some(path), .. } if *place == other.place => {
+            format!("{place} (the path or subject with the hash {path})")
+        }
+        _ => place.clone(),
+    }
+}
+
+/// The name omits the new cluster's ID, because the operator may have no login to Kafka.
+fn name(previous: &Destination, current: &Destination) -> String {
+    let identity = serde_json::json!([previous.place, previous.path, previous.cluster, current.place, current.path]);
+    confirmation::name("sink", &identity.to_string())
+}
+
+/// Returns the name of the change to the configured destination, even if this process cannot see a difference.
+pub(crate) async fn name_of_change(sql: &sql::Session, settings: &Settings) -> Result<Option<String>, PostgresError> {
+    Ok(previous(sql, settings).await?.map(|previous| name(&previous, &current(settings))))
+}
+
+/// Records the configured destination, whatever the previous one was. Returns a line that says what has changed.
+pub(crate) async fn confirm(sql: &sql::Session, settings: &Settings) -> Result<Option<Hint>, SetupError> {
+    // Afterwards, the previous configuration could no longer replay them.
+    confirmation::ensure_no_abandoned_dead_letters(sql, settings).await?;
+    identify(settings).await;
+    let current = current(settings);
+    let previous = previous(sql, settings).await?;
+    store(sql, settings, &current).await?;
+    let Some(previous) = previous else { return Ok(None) };
+    if is_same(&previous, &current) && (current.cluster.is_some() || previous.cluster.is_none()) {
+        return Ok(None);
+    }
+    if !is_same(&previous, &current) {
+        partitions::forget(sql, settings).await?;
+    }
+    // Without walpost.destination, the periods are the only record.
+    if !settings.is_polling() && destination::load(sql, &source(settings)).await?.is_none() {
+        continuity::apply(sql, settings, Occasion::Skip).await?;
+    }
+    Ok(Some(consequences(settings, &previous)))
+}
+
+fn consequences(settings: &Settings, previous: &Destination) -> Hint {
+    let line = Hint::new(format!(
+        "the events of {} now go to {} instead of {}, and earlier events are not published again",
+        source(settings),
+        settings.sink_place(),
+        previous.place
+    ));
+    // A backfill keeps its progress, so the new sink lacks the rows that it has already published.
     let restart = |configured: &Backfill| backfill::restart_statement(settings, &configured.table);
     let statements: Vec<String> = settings.backfills().into_iter().map(restart).collect();
     if statements.is_empty() {
-        return String::new();
+        return line;
     }
-    format!("to backfill the new sink from the start, run this and restart the relay: {}", statements.join("; "))
+    line.also(Hint::new("to repeat the backfill, run this and restart the relay: ").sql(statements.join("; ")))
 }
 
-/// Returns the error for a change that needs a confirmation.
-pub(crate) async fn refusal(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
-    Ok(changes(sql, settings).await?.into_iter().find(|finding| finding.severity == Severity::Error))
-}
-
-/// Records the sink and the mode of a relay that is about to publish, and logs a change. The caller has checked for a
-/// [`refusal`]. `walsender` is the process that streams to it.
-pub(crate) async fn adopt(
-    sql: &sql::Session,
-    settings: &Settings,
-    walsender: Option<u32>,
-) -> Result<(), PostgresError> {
-    for finding in changes(sql, settings).await? {
-        log_finding!(&finding);
-        // The operator has made the change, and usually on purpose.
-        lasting::show_setting(finding, Lifetime::HOUR);
+/// Brings the record up to date for a relay that is about to publish, unless that needs a confirmation.
+pub(super) async fn adopt(sql: &sql::Session, settings: &Settings) -> Result<Result<(), Change>, PostgresError> {
+    loop {
+        let stored = destination::load(sql, &source(settings)).await?;
+        if let Some(change) = change(sql, settings, stored.as_ref()).await? {
+            return Ok(Err(change));
+        }
+        let mut current = current(settings);
+        let mut left = None;
+        match &stored {
+            // The brokers may be unreachable now.
+            Some(stored) if is_same(stored, &current) => current.cluster = current.cluster.or(stored.cluster.clone()),
+            stored => left = stored.as_ref(),
+        }
+        if stored.as_ref() == Some(&current) {
+            return Ok(Ok(()));
+        }
+        // Of two first starts with different destinations, only one may pass.
+        if destination::replace(sql, &source(settings), stored.as_ref(), &current).await? {
+            if let Some(left) = left {
+                tracing::info!(code = "sink_recorded", "{}", consequences(settings, left));
+            }
+            return Ok(Ok(()));
+        }
     }
-    if destination::load(sql, &source(settings)).await? != Some(current(settings)) {
-        destination::store(sql, &source(settings), &current(settings)).await?;
-    }
-    switch::adopt(sql, settings, walsender).await?;
-    let Some(destination) = settings.destination() else { return Ok(()) };
-    observed::store(sql, settings, ADDRESS_PARTITIONS, &destination.partitions()).await
 }
 
 /// Records the sink during setup. A source that is not new keeps the one that it had.
 pub(crate) async fn set_up(sql: &sql::Session, settings: &Settings, is_new: bool) -> Result<(), PostgresError> {
-    let previous = previous(sql, settings).await?.filter(|_| !is_new);
-    // The relay records it at its first start.
-    if previous.is_none() && !settings.knows_sink_address() {
-        return Ok(());
+    if is_new {
+        return store(sql, settings, &current(settings)).await;
     }
-    destination::store(sql, &source(settings), &previous.unwrap_or_else(|| current(settings))).await
+    let first = previous(sql, settings).await?.unwrap_or_else(|| current(settings));
+    destination::replace(sql, &source(settings), None, &first).await.map(drop)
 }
 
-/// Records the configured sink, whatever the previous one was, and lets this process make any other change.
-pub(crate) async fn confirm(settings: &mut Settings) -> Result<(), CommandError> {
-    settings.confirms_change = true;
-
-    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    destination::store(&sql, &source(settings), &current(settings)).await?;
-    // Without walpost.destination, the periods are the only record.
-    if !settings.is_polling() && sink_change(settings, previous(&sql, settings).await?).is_some() {
-        continuity::apply(&sql, settings, Occasion::Skip).await?;
+async fn store(sql: &sql::Session, settings: &Settings, new: &Destination) -> Result<(), PostgresError> {
+    let source = source(settings);
+    loop {
+        let stored = destination::load(sql, &source).await?;
+        if destination::replace(sql, &source, stored.as_ref(), new).await? {
+            return Ok(());
+        }
     }
-    Ok(())
+}
+
+/// Asks Kafka for the ID of its cluster, once in the life of the process. Later comparisons use the answer.
+#[cfg_attr(not(feature = "kafka"), allow(unused_variables, clippy::unused_async, reason = "only Kafka has such an ID"))]
+pub(crate) async fn identify(settings: &Settings) {
+    #[cfg(feature = "kafka")]
+    if let Some(kafka) = settings.kafka().filter(|_| settings.can_log_in_to_sink()) {
+        walpost_kafka::check::identify_cluster(kafka).await;
+    }
 }
 
 fn current(settings: &Settings) -> Destination {
-    Destination { sink: settings.sink_type().to_owned(), place: settings.sink_place() }
+    let mut current = Destination::of_type(settings.sink_type());
+    if !settings.knows_sink_address() {
+        return current;
+    }
+    current.place = settings.sink_place();
+    current.path = settings.destination().and_then(|destination| Some(digest(&destination.path()?)));
+    #[cfg(feature = "kafka")]
+    if let Some(kafka) = settings.kafka() {
+        current.cluster = kafka.cluster_id().map(str::to_owned);
+    }
+    current
 }
 
-async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Destination>, PostgresError> {
+pub(super) async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Destination>, PostgresError> {
     let stored = destination::load(sql, &source(settings)).await?;
     if stored.is_some() || settings.is_polling() {
         return Ok(stored);
@@ -160,10 +198,117 @@ async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Dest
     // Earlier releases recorded the sink type only in walpost.coverage.
     let periods = coverage::periods(sql, settings).await?;
     let sink = periods.iter().find_map(|period| coverage::sink_of(period, settings));
-    let other = sink.filter(|sink| *sink != settings.sink_type());
-    Ok(other.map(|sink| Destination { sink: sink.to_owned(), place: sink.to_owned() }))
+    Ok(sink.filter(|sink| *sink != settings.sink_type()).map(Destination::of_type))
 }
 
-fn is_broker(destination: &Destination) -> bool {
-    ![Sink::Stdout.word(), Sink::Null.word()].contains(&destination.sink.as_str())
+pub(super) fn has_left_kafka(settings: &Settings, previous: Option<&Destination>) -> bool {
+    settings.kafka().is_none() && previous.is_some_and(|previous| previous.sink == KAFKA)
+}
+
+fn is_local(destination: &Destination) -> bool {
+    [Sink::Stdout.word(), Sink::Null.word()].contains(&destination.sink.as_str())
+}
+
+/// Returns whether an instance is publishing to this local sink.
+async fn is_running(sql: &sql::Session, settings: &Settings, local: &Destination) -> Result<bool, PostgresError> {
+    let profiles = switch::running_profiles(sql, settings).await?;
+    Ok(profiles.iter().any(|profile| Profile::has_address(profile, &local.place)))
+}
+
+/// Compares what is known of both destinations.
+fn is_same(one: &Destination, other: &Destination) -> bool {
+    if one.sink != other.sink {
+        return false;
+    }
+    if let (Some(one), Some(other)) = (&one.cluster, &other.cluster) {
+        return one == other;
+    }
+    if one.path.is_some() && other.path.is_some() && one.path != other.path {
+        return false;
+    }
+    match (Address::of(one), Address::of(other)) {
+        (Some(one), Some(other)) => one.target == other.target && !one.servers.is_disjoint(&other.servers),
+        _ => true,
+    }
+}
+
+/// The parts of a recorded place.
+#[derive(Debug)]
+struct Address<'a> {
+    servers: BTreeSet<String>,
+    /// What follows the servers, such as a queue or a virtual host with an exchange.
+    target: &'a str,
+}
+
+impl<'a> Address<'a> {
+    /// Returns `None` if the destination has no address, or it is unknown.
+    fn of(destination: &'a Destination) -> Option<Self> {
+        let address = destination.place.strip_prefix(&destination.sink)?.strip_prefix(' ')?;
+        if destination.sink == KAFKA {
+            let servers = address.split([',', ' ', '\t', '\n']).filter(|server| !server.is_empty());
+            return Some(Self { servers: servers.map(kafka_server).collect(), target: "" });
+        }
+        let address = without_scheme(address);
+        let (list, target) = address.split_at(address.find(['/', ' ']).unwrap_or(address.len()));
+        let servers = list.split(',').map(|server| if server.ends_with(PUBSUB_HOST) { PUBSUB_HOST } else { server });
+        Some(Self { servers: servers.map(str::to_owned).collect(), target })
+    }
+}
+
+fn kafka_server(server: &str) -> String {
+    let server = without_scheme(server).to_lowercase();
+    server.strip_suffix(":9092").unwrap_or(&server).to_owned()
+}
+
+fn without_scheme(address: &str) -> &str {
+    address.split_once("://").map_or(address, |(_, rest)| rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(place: &str) -> Destination {
+        Destination { place: place.to_owned(), ..Destination::of_type(place.split(' ').next().unwrap()) }
+    }
+
+    #[test]
+    fn lists_of_servers_are_the_same_destination_if_they_overlap() {
+        for (one, other, expected) in [
+            ("kafka a:9092,b:9092", "kafka c:9092, SSL://B", true),
+            ("kafka a:9092,b:9092", "kafka a:9093,c:9092", false),
+            ("kafka a:9092", "kafka", true),
+            ("kafka", "stdout", false),
+            ("nats nats://a:1,b:1", "nats tls://b:1,c:1", true),
+            ("nats nats://a:1", "redis redis://a:1", false),
+            (r#"redis redis://a:1,b:1 (stream "s")"#, r#"redis redis://b:1 (stream "s")"#, true),
+            (r#"redis redis://a:1 (stream "s")"#, r#"redis redis://a:1 (stream "t")"#, false),
+            (r#"rabbitmq amqp://a:1/x (exchange "e")"#, r#"rabbitmq amqp://a:1/y (exchange "e")"#, false),
+            ("sqs https://sqs.example/1/orders", "sqs https://sqs.example/1/test", false),
+            ("sns arn:aws:sns:r:1:orders", "sns arn:aws:sns:r:1:test", false),
+            (
+                "pubsub https://pubsub.googleapis.com/projects/p",
+                "pubsub https://r-pubsub.googleapis.com/projects/p",
+                true,
+            ),
+            (
+                "pubsub https://pubsub.googleapis.com/projects/p",
+                "pubsub https://pubsub.googleapis.com/projects/q",
+                false,
+            ),
+            ("pubsub https://pubsub.googleapis.com/projects/p", "pubsub http://localhost:1/projects/p", false),
+        ] {
+            assert_eq!(is_same(&at(one), &at(other)), expected, "{one} and {other}");
+            assert_eq!(is_same(&at(other), &at(one)), expected, "{other} and {one}");
+        }
+    }
+
+    #[test]
+    fn cluster_ids_decide_where_both_are_known() {
+        let of_cluster = |place: &str, id: &str| Destination { cluster: Some(id.to_owned()), ..at(place) };
+        assert!(is_same(&of_cluster("kafka a:1", "x"), &of_cluster("kafka b:1", "x")));
+        assert!(!is_same(&of_cluster("kafka a:1", "x"), &of_cluster("kafka a:1", "y")));
+        assert!(is_same(&of_cluster("kafka a:1", "x"), &at("kafka a:1")));
+        assert!(!is_same(&of_cluster("kafka a:1", "x"), &at("kafka b:1")));
+    }
 }

@@ -1,6 +1,7 @@
 //! Decides whether a starting instance belongs to the relay that is running, for pollers and standbys alike.
 //!
-//! A rolling update must be able to change any setting. So only what is clearly another relay is refused.
+//! A rolling update must be able to change any setting. So only what is clearly another relay is refused. Another
+//! destination has a [rule of its own](super::destination).
 
 use std::collections::BTreeMap;
 
@@ -65,11 +66,7 @@ impl Profile {
             return None;
         }
         let name = &running.relay;
-        let cause = if self.relay != running.relay && self.address != running.address {
-            "has another name and another destination"
-        } else if self.passes_nothing_of(&running) {
-            "has filters that pass none of this relay's rows"
-        } else {
+        if !self.passes_nothing_of(&running) {
             let message = format!(
                 "a running instance of the relay {name:?} has another name, destination, topic, outbox or filter. Each \
                  event is published by only one of the two"
@@ -80,11 +77,18 @@ impl Profile {
                 message,
                 "unless this is a rolling update, stop one of them",
             ));
-        };
-        let message = format!("the running relay {name:?} {cause}, and each event would go to only one of the two");
-        let remedy =
-            "for a second destination, use WAL mode with a slot of its own. To replace that relay, stop it first";
+        }
+        let message = format!(
+            "the running relay {name:?} has filters that pass none of this relay's rows, and each event would go to only \
+             one of the two"
+        );
+        let remedy = "for a second relay, use WAL mode with a slot of its own. To replace that relay, stop it first";
         Some(Finding::error(codes::ANOTHER_RELAY_RUNNING, "name", message, remedy))
+    }
+
+    /// Returns whether a recorded profile has this address.
+    pub(super) fn has_address(recorded: &str, address: &str) -> bool {
+        serde_json::from_str::<Self>(recorded).is_ok_and(|profile| profile.address == digest(address))
     }
 
     /// Rewords the warning of [`compare`](Self::compare) for a command, whose file is not that of a second instance.
@@ -170,12 +174,12 @@ mod tests {
     }
 
     #[test]
-    fn only_another_name_with_another_address_is_refused() {
+    fn another_name_or_address_is_reported() {
         let running = profile("a", "one", None);
         assert_eq!(severity(&profile("a", "one", None), &running), None);
         assert_eq!(severity(&profile("b", "one", None), &running), Some(Severity::Warning));
         assert_eq!(severity(&profile("a", "two", None), &running), Some(Severity::Warning));
-        assert_eq!(severity(&profile("b", "two", None), &running), Some(Severity::Error));
+        assert_eq!(severity(&profile("b", "two", None), &running), Some(Severity::Warning));
         assert!(running.compare("null").is_none());
     }
 

@@ -4,7 +4,6 @@ use walpost_postgres::admin::inspect::table::table_shape;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self};
@@ -15,9 +14,10 @@ use walpost_postgres::client::sql;
 use walpost_postgres::dlq::orphaned;
 use walpost_postgres::own_records::horizon;
 use walpost_postgres::own_records::publisher::{self, Publisher};
-use walpost_postgres::poll::PolledTable;
+use walpost_postgres::poll::{PolledTable, join};
 use walpost_postgres::retention::other_relays;
 
+use super::confirmation::{self, Change, Review};
 use super::profile::Profile;
 use super::publisher::{current, previous, readable_topic, source};
 use crate::backends::dlq::drop_owner;
@@ -28,23 +28,25 @@ use crate::operations::recovering::backfill;
 use crate::operations::rows::{coverage, discarded, tables};
 use crate::operations::setting_up::polled::Polled;
 
-/// Returns an error if the first start would abandon something, and a warning if the relay already publishes this way.
-/// `has_left_kafka` is whether the sink was Kafka and is not any more.
-pub(super) async fn findings(
+/// Finds what the first start would abandon, and warns if the relay already publishes this way. `has_left_kafka` is
+/// whether the sink was Kafka and is not any more.
+pub(super) async fn review(
     sql: &sql::Session,
     settings: &Settings,
     has_left_kafka: bool,
-) -> Result<Vec<Finding>, PostgresError> {
-    let mut findings = Vec::from_iter(abandoned_topic(sql, settings, has_left_kafka).await?);
+) -> Result<Review, PostgresError> {
+    let mut review = Review::default();
+    review.unconfirmed.extend(abandoned_topic(sql, settings, has_left_kafka).await?);
     for outbox in settings.outboxes().iter() {
         let Some(table) = polled_table(sql, settings, outbox).await? else { continue };
         let previous = predecessor(sql, settings, &table).await?;
-        findings.extend(match settings.is_polling() {
-            true => left_by_wal_mode(sql, settings, &table, previous.as_ref()).await?,
-            false => left_by_poll_mode(sql, settings, &table, previous.as_ref()).await?,
-        });
+        if settings.is_polling() {
+            left_by_wal_mode(sql, settings, &table, previous.as_ref(), &mut review).await?;
+        } else {
+            review.unconfirmed.extend(left_by_poll_mode(sql, settings, &table, previous.as_ref()).await?);
+        }
     }
-    Ok(findings)
+    Ok(review)
 }
 
 /// Records how this instance publishes.
@@ -70,6 +72,19 @@ pub(crate) async fn is_recorded(sql: &sql::Session, settings: &Settings) -> Resu
 pub(crate) async fn active_instance(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
     let running = current(settings).running(sql).await?;
     Ok(running.and_then(|running| Profile::of(settings).compare(&running.profile)))
+}
+
+/// Returns the profiles of the instances that are publishing from this slot or table.
+pub(super) async fn running_profiles(sql: &sql::Session, settings: &Settings) -> Result<Vec<String>, PostgresError> {
+    let Some(polled) = Polled::of(settings) else {
+        return Ok(Vec::from_iter(current(settings).running(sql).await?.map(|running| running.profile)));
+    };
+    match polled_table(sql, settings, polled.outbox).await? {
+        Some(table) if join::records_settings(sql).await? => {
+            Ok(join::profiles(sql, &table).await?.into_iter().map(|running| running.profile).collect())
+        }
+        _ => Ok(Vec::new()),
+    }
 }
 
 /// Records the number of open dead letters in Kafka, because a relay with another sink cannot read it there.
@@ -104,7 +119,7 @@ pub(super) async fn abandoned_topic(
     sql: &sql::Session,
     settings: &Settings,
     has_left_kafka: bool,
-) -> Result<Option<Finding>, PostgresError> {
+) -> Result<Option<Change>, PostgresError> {
     let left = match &previous(sql, settings).await? {
         Some(Publisher { dlq_topic: Some(topic), open_dead_letters: count @ 1.., .. })
             if readable_topic(settings) != Some(topic) =>
@@ -117,9 +132,9 @@ pub(super) async fn abandoned_topic(
     let message = format!(
         "the relay {left}. With this configuration, they would never be published, and later events would overtake them"
     );
-    let remedy = Hint::new("replay or drop them with the previous configuration, or to abandon them, run once: ")
-        .walpost("run --confirm-sink-change");
-    Ok(Some(Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "dead_letter", message, remedy)))
+    let hint = "replay or drop them with the previous configuration";
+    let finding = Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "dead_letter", message, hint);
+    Ok(Some(Change::new(confirmation::name("dead-letters", &left), finding, "to abandon them")))
 }
 
 /// Returns whether an earlier release kept other relays from pruning, as it does for open dead letters in Kafka.
@@ -134,7 +149,8 @@ async fn left_by_wal_mode(
     settings: &Settings,
     table: &PolledTable,
     previous: Option<&Publisher>,
-) -> Result<Option<Finding>, PostgresError> {
+    review: &mut Review,
+) -> Result<(), PostgresError> {
     let name = &table.outbox().table;
     let is_first = is_first_poll(sql, table, previous).await?;
     let mut left = Vec::new();
@@ -150,23 +166,22 @@ async fn left_by_wal_mode(
         left.push(format!("open dead letters in walpost.dead_letter ({count})"));
     }
     if left.is_empty() {
-        return Ok(None);
+        return Ok(());
     }
     let left = format!("WAL mode has left {}", left.join(", and "));
     if !is_first {
         let message = format!("{left}, which poll mode ignores");
-        return Ok(Some(Finding::warning(
-            codes::MODE_CHANGED,
-            "source.mode",
-            message,
-            "once the poller has sent their rows, delete them",
-        )));
+        let hint = "once the poller has sent their rows, delete them";
+        review.warnings.push(Finding::warning(codes::MODE_CHANGED, "source.mode", message, hint));
+        return Ok(());
     }
     let unsent = table.count_pending(sql).await?;
-    Ok(Some(refusal(&format!(
+    let cause = format!(
         "{left}. It marks no row as sent, so poll mode would publish all pending rows of {name} ({unsent}), even those \
          that were published before"
-    ))))
+    );
+    review.unconfirmed.push(change_of_mode(&cause, &left));
+    Ok(())
 }
 
 async fn left_by_poll_mode(
@@ -174,7 +189,7 @@ async fn left_by_poll_mode(
     settings: &Settings,
     table: &PolledTable,
     previous: Option<&Publisher>,
-) -> Result<Option<Finding>, PostgresError> {
+) -> Result<Option<Change>, PostgresError> {
     let name = &table.outbox().table;
     let is_first = match previous {
         Some(previous) => previous.slot().is_none(),
@@ -192,15 +207,13 @@ async fn left_by_poll_mode(
         "poll mode has left unsent rows in {name} ({left}). Without a backfill, WAL mode would never publish them, and \
          later events would overtake them"
     );
-    Ok((left > 0).then(|| refusal(&cause)))
+    Ok((left > 0).then(|| change_of_mode(&cause, &name.to_string())))
 }
 
-fn refusal(cause: &str) -> Finding {
-    let remedy = Hint::new(
-        "follow the steps in `walpost man --read polling#switching-modes`, or to confirm the change, run once: ",
-    )
-    .walpost("run --confirm-sink-change");
-    Finding::error(codes::MODE_CHANGE_UNCONFIRMED, "source.mode", cause, remedy)
+fn change_of_mode(cause: &str, identity: &str) -> Change {
+    let hint = "follow the steps in `walpost man --read polling#switching-modes`";
+    let finding = Finding::error(codes::MODE_CHANGE_UNCONFIRMED, "source.mode", cause, hint);
+    Change::new(confirmation::name("mode", identity), finding, "to switch without them")
 }
 
 async fn is_first_poll(

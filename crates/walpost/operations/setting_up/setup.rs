@@ -303,12 +303,6 @@ impl Preparation {
         Ok(support::findings(&self.sql, settings).await?)
     }
 
-    /// Fails if the relay would refuse to start because of its dead letters. The setup is needed to confirm that change.
-    pub(crate) async fn ensure_no_abandoned_dead_letters(&self, settings: &Settings) -> Result<(), SetupError> {
-        let Some(finding) = destination::abandoned_dead_letters(&self.sql, settings).await? else { return Ok(()) };
-        Err(CommandError::refusal(&finding).into())
-    }
-
     /// Checks each router against its table, or against the reference table if the plan creates it.
     fn router_errors(&self, settings: &Settings) -> Vec<Finding> {
         let reference = set_up::reference_table();

@@ -19,7 +19,7 @@ pub(crate) struct Partitions {
 pub(crate) enum Destination {
     /// The row names the partition.
     Partition(i32),
-    /// This hash of the key, modulo the partition count.
+    /// This hash of the key, modulo the count for keys.
     Hash(u32),
     /// Any partition will do.
     Any,
@@ -30,6 +30,8 @@ pub(super) struct Topic {
     unassigned: usize,
     /// The partition count, or 0 while it is unknown.
     count: usize,
+    /// The count by which keys are hashed, if it may differ from that.
+    key_count: Option<usize>,
     is_replicated: bool,
     /// The queue of each partition. There may be more than `count`.
     queues: Vec<usize>,
@@ -39,7 +41,7 @@ pub(super) struct Topic {
 
 impl Topic {
     pub(super) fn new(unassigned: usize) -> Self {
-        Self { unassigned, count: 0, is_replicated: false, queues: Vec::new(), sticky: 0 }
+        Self { unassigned, count: 0, key_count: None, is_replicated: false, queues: Vec::new(), sticky: 0 }
     }
 
     pub(super) fn unassigned(&self) -> usize {
@@ -53,6 +55,15 @@ impl Topic {
 
     pub(super) fn is_replicated(&self) -> bool {
         self.is_replicated
+    }
+
+    pub(super) fn set_key_count(&mut self, key_count: Option<usize>) {
+        self.key_count = key_count;
+    }
+
+    /// Returns whether the keys use partitions that the last lookup did not find.
+    pub(super) fn lacks_key_partitions(&self) -> bool {
+        self.count > 0 && self.key_count > Some(self.count)
     }
 
     /// Applies the result of a lookup. `index` is this topic's number.
@@ -75,7 +86,7 @@ impl Topic {
         let known = self.queues.get(..self.count)?;
         let partition = match destination {
             Destination::Partition(partition) => usize::try_from(partition).ok()?,
-            Destination::Hash(hash) => usize::try_from(hash).ok()?.checked_rem(self.count)?,
+            Destination::Hash(hash) => usize::try_from(hash).ok()?.checked_rem(self.key_count.unwrap_or(self.count))?,
             Destination::Any => {
                 // If all partitions are busy, the one with the newest batch is the least likely to be stalled.
                 let batch = |partition: &usize| queues[known[*partition]].batch().map(|batch| batch.number);

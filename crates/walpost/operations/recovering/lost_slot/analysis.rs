@@ -29,7 +29,7 @@ use crate::config::Settings;
 use crate::config::settings::Store;
 use crate::exit::CommandError;
 use crate::operations::checking::{reused_ids, schema_check};
-use crate::operations::reconfiguring::destination;
+use crate::operations::reconfiguring::confirmation;
 use crate::operations::rows::changes::Changes;
 use crate::operations::rows::{discarded, origin, tables};
 use crate::operations::setting_up::support;
@@ -238,7 +238,7 @@ impl LossAnalysis {
         }
         let mut errors = missing_privileges(settings, diagnosis).await?;
         errors.extend(diagnosis.publication_problem(settings));
-        errors.extend(destination::refusal(sql, settings).await?);
+        errors.extend(confirmation::refusal(sql, settings).await?);
         errors.extend(support::hidden_erasures(sql).await?);
         self.refuse(&errors);
         let reused = reused_ids::after_lost_commits(sql, &diagnosis.configured, server, stored.as_ref()).await?;

@@ -9,7 +9,7 @@ use walpost_core::router::outbox::Outbox;
 
 use crate::backends::factory;
 use crate::operations::checking::reused_ids;
-use crate::operations::reconfiguring::{added_outboxes, destination};
+use crate::operations::reconfiguring::{added_outboxes, confirmation};
 use crate::operations::recovering::continuity;
 use crate::operations::rows::discarded;
 use crate::runtime::supervisor::Supervisor;
@@ -72,7 +72,7 @@ impl Supervisor {
         if follows_old_version || self.settings.all_outboxes().iter().any(lacks_record) {
             report_adoptions(&continuity::apply(sql, &self.settings, Occasion::Takeover).await?);
         }
-        destination::adopt(sql, &self.configured, self.walsender.pid).await?;
+        confirmation::adopt(sql, &self.configured, self.walsender.pid).await?.map_err(AttemptEnd::Unpublished)?;
         continuity::claim(sql, &self.settings, server, stored.as_ref()).await?;
         for finding in reused_ids::after_lost_commits(sql, &self.settings, server, stored.as_ref()).await? {
             raise_once(finding, Lifetime::HOUR);

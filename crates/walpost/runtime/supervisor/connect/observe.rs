@@ -17,7 +17,7 @@ use walpost_postgres::client::sql;
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::{checkpoint, factory};
-use crate::operations::reconfiguring::{destination, switch};
+use crate::operations::reconfiguring::{confirmation, switch};
 use crate::operations::recovering::lost_slot::unfinished;
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::supervisor::decide::AttemptEnd;
@@ -84,7 +84,7 @@ impl Supervisor {
         sql.keep_facts();
         self.check_synchronous_before_connecting(&sql).await?;
         // A standby must not wait for its turn only to refuse it.
-        if let Some(refusal) = destination::refusal(&sql, &self.settings).await? {
+        if let Some(refusal) = confirmation::refusal(&sql, &self.settings).await? {
             return Err(AttemptEnd::Unpublished(refusal));
         }
         let differs = self.compare_with_active_instance(&sql).await?;

@@ -1,0 +1,89 @@
+//! What the process has learned about the cluster. Copies of the settings share it, so it outlasts each client.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Learned {
+    /// The answer to the one request for the cluster's ID.
+    pub(super) cluster_id: Arc<OnceLock<Option<String>>>,
+    pub(super) key_partitions: Arc<KeyPartitions>,
+}
+
+/// It is no setting, so it never makes two settings differ.
+impl PartialEq for Learned {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Learned {}
+
+/// The number of partitions over which the producer spreads each topic's keys.
+///
+/// Another number would move keys, and a consumer could then read a key's new events before its old ones. So the
+/// producer never raises the number by itself. It lowers it only for a topic that was recreated.
+#[derive(Debug, Default)]
+pub struct KeyPartitions {
+    topics: Mutex<BTreeMap<String, TopicCounts>>,
+    /// Increases when a stored count changes a topic's, so that the producer needs no lock for each record.
+    version: AtomicU64,
+}
+
+/// What is known about the partitions of one topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TopicCounts {
+    /// The count by which its keys are hashed.
+    pub for_keys: usize,
+    /// That count, as the database last had it.
+    pub stored: Option<usize>,
+    /// The count that the brokers last reported.
+    pub seen: Option<usize>,
+}
+
+impl KeyPartitions {
+    /// Returns the counts of all topics.
+    #[must_use]
+    pub fn all(&self) -> BTreeMap<String, TopicCounts> {
+        self.topics().clone()
+    }
+
+    /// Uses each count that has changed in the database.
+    pub fn apply_stored(&self, stored: &BTreeMap<String, usize>) {
+        let mut topics = self.topics();
+        for (topic, &count) in stored.iter().filter(|(_, count)| **count > 0) {
+            let known = topics.get(topic);
+            if known.is_none_or(|known| known.stored != Some(count)) {
+                let seen = known.and_then(|known| known.seen);
+                topics.insert(topic.clone(), TopicCounts { for_keys: count, stored: Some(count), seen });
+                self.version.fetch_add(1, Ordering::Release);
+            }
+        }
+    }
+
+    /// Records the count that the brokers have reported. A new topic's keys use that.
+    pub fn observe(&self, topic: &str, count: usize) {
+        let first = TopicCounts { for_keys: count, stored: None, seen: None };
+        self.topics().entry(topic.to_owned()).or_insert(first).seen = Some(count);
+    }
+
+    /// Lets the keys of a recreated topic use its lower count.
+    pub(crate) fn lower(&self, topic: &str, count: usize) {
+        if let Some(known) = self.topics().get_mut(topic) {
+            known.for_keys = known.for_keys.min(count);
+        }
+    }
+
+    pub(crate) fn for_keys(&self, topic: &str) -> Option<usize> {
+        self.topics().get(topic).map(|known| known.for_keys)
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    fn topics(&self) -> MutexGuard<'_, BTreeMap<String, TopicCounts>> {
+        self.topics.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,93 @@
+//! `walpost init --confirm`: allows changes that the relay has refused, or that it waits with.
+
+use walpost_core::codes;
+use walpost_core::problem::Diagnostic;
+use walpost_core::problem::hint::Hint;
+use walpost_postgres::client::sql;
+
+use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::history::Audit;
+use crate::operations::reconfiguring::confirmation::{self, Review};
+use crate::operations::reconfiguring::destination;
+use crate::operations::reconfiguring::partitions::{self, Added};
+use crate::operations::setting_up::setup::refuse_foreign_code;
+use crate::output;
+
+const OPERATION: &str = "confirm change";
+
+/// Confirms the changes with these names.
+pub(crate) async fn confirm(settings: Settings, names: &[String]) -> Outcome {
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    refuse_foreign_code(&sql, &settings).await?;
+    for name in names {
+        let confirmed = match name.parse() {
+            Ok(added) => confirm_partitions(&sql, &settings, &added).await?,
+            Err(()) => confirm_setting(&sql, &settings, name).await?,
+        };
+        let Some(confirmed) = confirmed else {
+            report!("no change awaits the confirmation {name:?}");
+            continue;
+        };
+        Audit::new(&settings, None, &[]).begin(OPERATION, name).await.finish(0).await;
+        output::report(Hint::new("confirmed: ").append(confirmed));
+    }
+    let remaining = Review::of(&sql, &settings).await?.unconfirmed;
+    if remaining.is_empty() {
+        return Ok(Exit::Success);
+    }
+    Err(CommandError::of_findings(Exit::SourceRefused, remaining.into_iter().map(|change| change.finding).collect()))
+}
+
+/// Confirms the configured destination for `--confirm-sink-change`, and nothing else.
+pub(crate) async fn confirm_sink(settings: &Settings) -> Result<(), CommandError> {
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    if let Some(confirmed) = destination::confirm(&sql, settings).await? {
+        Audit::new(settings, None, &[]).begin(OPERATION, &settings.sink_place()).await.finish(0).await;
+        tracing::info!(code = "sink_recorded", "{confirmed}");
+    }
+    Ok(())
+}
+
+/// Returns what was confirmed, unless the configuration has no such change.
+async fn confirm_setting(sql: &sql::Session, settings: &Settings, name: &str) -> Result<Option<Hint>, CommandError> {
+    if destination::name_of_change(sql, settings).await?.as_deref() == Some(name) {
+        return Ok(destination::confirm(sql, settings).await?);
+    }
+    let unconfirmed = Review::of(sql, settings).await?.unconfirmed;
+    if let Some(change) = unconfirmed.iter().find(|change| change.name == name) {
+        confirmation::store(sql, settings, change).await?;
+        return Ok(Some(Hint::new(&change.finding.message)));
+    }
+    if !settings.knows_sink_address() {
+        let cause = "the sink's address is in a variable or a file that this command cannot read";
+        return Err(not_confirmed(name, cause.to_owned(), Hint::new("run it with the relay's environment")));
+    }
+    Ok(None)
+}
+
+async fn confirm_partitions(
+    sql: &sql::Session,
+    settings: &Settings,
+    added: &Added,
+) -> Result<Option<Hint>, CommandError> {
+    let Added { topic, before, now } = added;
+    if added.confirm(sql, settings).await? {
+        return Ok(Some(Hint::new(format!(
+            "the keys of the topic {topic:?} now use {now} partitions. A running instance switches within a minute, \
+             and logs topic_partitions_adopted; resume the writers after that"
+        ))));
+    }
+    let cause = match partitions::last_counts(sql, settings).await?.get(topic) {
+        Some(stored) if stored >= now => return Ok(None),
+        Some(stored) => format!("the keys of the topic use {stored} partitions, not {before}"),
+        None => "the relay has stored no count for that topic".to_owned(),
+    };
+    Err(not_confirmed(&added.to_string(), cause, Hint::new("for the pending changes, run: ").walpost("check")))
+}
+
+fn not_confirmed(name: &str, cause: String, hint: Hint) -> CommandError {
+    let failure = Diagnostic::new(codes::USAGE, format!("cannot confirm {name:?}"));
+    CommandError::because(Exit::Usage, failure.cause(cause).hint(hint))
+}

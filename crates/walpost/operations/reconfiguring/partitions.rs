@@ -1,0 +1,169 @@
+//! Keeps each key in its partition until the operator confirms another number of partitions.
+//!
+//! For Kafka, the relay stores the count by which it hashes each topic's keys, and goes on publishing with that. For
+//! other destinations the count is a setting, so a start with another one is refused.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::client::sql;
+use walpost_postgres::own_records::publisher::{observed as observed_by, replace_count};
+
+use super::confirmation::{self, Change};
+use super::observed;
+use super::publisher::{previous, source};
+use crate::config::Settings;
+
+// These names are part of a stored format.
+const OF_TOPICS: &str = "partitions";
+const OF_ADDRESS: &str = "address_partitions_1";
+
+/// A number of partitions for each topic.
+pub(crate) type Counts = BTreeMap<String, usize>;
+
+/// A topic that has more partitions than its keys use. Its text is the name of that change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Added {
+    pub(crate) topic: String,
+    pub(crate) before: usize,
+    pub(crate) now: usize,
+}
+
+impl Added {
+    pub(crate) fn finding(&self) -> Finding {
+        let Self { topic, before, now } = self;
+        let message = format!(
+            "the topic had {before} partitions and now has {now}. To keep each key in order, the relay still uses only \
+             the first {before}, so other producers now choose different partitions for the same keys"
+        );
+        let hint = "pause the writers, and let the consumers catch up";
+        let finding = Finding::warning(codes::TOPIC_PARTITIONS_CHANGED, subject(topic), message, hint);
+        Change::new(self.to_string(), finding, "then, to use all partitions").finding
+    }
+
+    /// Stores the new count. Returns `false` if the keys do not use the count from which this change starts.
+    pub(crate) async fn confirm(&self, sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
+        replace_count(sql, &source(settings), OF_TOPICS, &self.topic, Some(self.before), self.now).await
+    }
+}
+
+impl fmt::Display for Added {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "partitions:{}:{}:{}", self.topic, self.before, self.now)
+    }
+}
+
+impl FromStr for Added {
+    type Err = ();
+
+    fn from_str(name: &str) -> Result<Self, ()> {
+        let parts: Vec<&str> = name.split(':').collect();
+        let ["partitions", topic, before, now] = parts[..] else { return Err(()) };
+        match (before.parse(), now.parse()) {
+            (Ok(before), Ok(now)) if before < now => Ok(Self { topic: topic.to_owned(), before, now }),
+            _ => Err(()),
+        }
+    }
+}
+
+pub(crate) fn subject(topic: &str) -> String {
+    format!("topic \"{topic}\"")
+}
+
+/// Returns the change of `partitions`, the setting for `{partition}` in an address.
+pub(super) async fn change_of_setting(
+    sql: &sql::Session,
+    settings: &Settings,
+) -> Result<Option<Change>, PostgresError> {
+    let Some(destination) = settings.destination() else { return Ok(None) };
+    let now = destination.partitions();
+    let before: u32 = observed::load(sql, settings, OF_ADDRESS).await?.unwrap_or_default();
+    // Adding or removing `{partition}` changes the destination, which has its own confirmation.
+    if before == now || before == 0 || now == 0 {
+        return Ok(None);
+    }
+    let message = format!(
+        "the setting was {before} and is now {now}, so a consumer that has not caught up would read a key's new events \
+         before its old ones"
+    );
+    let subject = format!("sink.{}.partitions", settings.sink_type());
+    let hint = format!("set it to {before} again, or stop the relay and let the consumers catch up");
+    let finding = Finding::error(codes::TOPIC_PARTITIONS_CHANGED, subject, message, hint);
+    let name = confirmation::name("partitions", &format!("{before} {now}"));
+    Ok(Some(Change::new(name, finding, "then, to move the keys")))
+}
+
+/// Returns the counts by which the relay has last hashed its keys, in either mode.
+pub(crate) async fn last_counts(sql: &sql::Session, settings: &Settings) -> Result<Counts, PostgresError> {
+    if settings.kafka().is_none() {
+        return Ok(Counts::new());
+    }
+    let Some(previous) = previous(sql, settings).await? else { return Ok(Counts::new()) };
+    Ok(observed_by(sql, &previous.source, OF_TOPICS).await?.unwrap_or_default())
+}
+
+/// Records the counts of a relay that is about to publish, and passes them to its producer.
+pub(super) async fn adopt(sql: &sql::Session, settings: &Settings, last: &Counts) -> Result<(), PostgresError> {
+    if let Some(destination) = settings.destination() {
+        return observed::store(sql, settings, OF_ADDRESS, &destination.partitions()).await;
+    }
+    if !last.is_empty() && observed::load::<Counts>(sql, settings, OF_TOPICS).await?.is_none() {
+        observed::store(sql, settings, OF_TOPICS, last).await?;
+    }
+    apply(settings, last);
+    Ok(())
+}
+
+/// Makes the producer of a command choose the same partitions as the relay.
+pub(crate) async fn load(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    apply(settings, &last_counts(sql, settings).await?);
+    Ok(())
+}
+
+/// Forgets the counts of a previous destination.
+pub(super) async fn forget(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    observed::store(sql, settings, OF_TOPICS, &Counts::new()).await
+}
+
+#[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only Kafka has such counts"))]
+fn apply(settings: &Settings, stored: &Counts) {
+    #[cfg(feature = "kafka")]
+    if let Some(kafka) = settings.kafka() {
+        kafka.key_partitions().apply_stored(stored);
+    }
+}
+
+/// Stores the counts that the producer has learned, and gives it those that an operator or another instance has stored.
+#[cfg(feature = "kafka")]
+pub(crate) async fn synchronize(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    let Some(kafka) = settings.kafka() else { return Ok(()) };
+    for (topic, counts) in kafka.key_partitions().all() {
+        if counts.stored != Some(counts.for_keys) {
+            replace_count(sql, &source(settings), OF_TOPICS, &topic, counts.stored, counts.for_keys).await?;
+        }
+    }
+    apply(settings, &observed::load(sql, settings, OF_TOPICS).await?.unwrap_or_default());
+    Ok(())
+}
+
+/// Asks the brokers which topics have more partitions than these counts.
+pub(crate) async fn added(settings: &Settings, stored: &Counts) -> Vec<Added> {
+    let current = match settings.kafka().filter(|_| !stored.is_empty()) {
+        #[cfg(feature = "kafka")]
+        Some(kafka) => walpost_kafka::check::current_partitions(kafka, stored.keys().cloned().collect()).await,
+        _ => Counts::new(),
+    };
+    let mut added = Vec::new();
+    for (topic, now) in current {
+        if let Some(&before) = stored.get(&topic)
+            && before < now
+        {
+            added.push(Added { topic, before, now });
+        }
+    }
+    added
+}
