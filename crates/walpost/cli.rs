@@ -441,7 +441,7 @@ fn perform(command: Command) -> Exit {
     match command {
         Command::Run(Run { config, until, drain, confirm_sink_change }) => with_log(&config, async |settings| {
             if confirm_sink_change {
-                commands::confirm_sink(&settings).await?;
+                Box::pin(commands::confirm_sink(&settings)).await?;
             }
             if drain { commands::drain(settings).await } else { commands::run(settings, until).await }
         }),

@@ -102,10 +102,11 @@ fn init_adds_outbox_while_relay_runs_without_duplicates() {
 }
 
 #[test]
-fn init_reports_rows_older_than_slot_and_relay_skips_them() {
+fn init_reports_rows_older_than_slot_and_relay_skips_them_on_request() {
     let rig = Rig::with_tables("before", &["public.outbox"]);
     rig.insert("old", 0, 3);
-    rig.call(&["init"]).assert_said(0, &["[rows_before_slot] … 3 … public.outbox"]);
+    rig.call(&["init"]).assert_said(4, &["[rows_before_slot] … public.outbox"]);
+    rig.call(&["init", "--older-rows", "leave"]).assert_success();
     rig.sql("DELETE FROM outbox");
     publish_and_stop(&rig, 0);
 }
@@ -440,10 +441,7 @@ fn checkpoint_commands_report_missing_slot_and_checkpoint() {
 fn creating_relay_needs_no_init_and_creates_no_outbox() {
     let mut rig = Rig::with_tables("create", &["public.outbox"]);
     rig.configure(|config| config.set("source", "create", "true"));
-    rig.insert("old", 0, 2);
     let relay = rig.start_streaming();
-    relay.wait_for_log("[rows_before_slot] … 2 rows … public.outbox", LIMIT).unwrap();
-    rig.sql("DELETE FROM outbox");
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();

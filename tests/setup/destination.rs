@@ -51,6 +51,7 @@ fn a_second_destination_takes_no_event_until_that_change_is_confirmed() {
     for mode in ["wal", "poll"] {
         let (mut shop, first) = webhook_shop(mode);
         let second = Webhook::start().unwrap();
+        second.create_topic(TOPIC).unwrap();
         let original = shop.rig.config.clone();
         let relay = start(&shop.rig);
         shop.rig.configure_unconfirmed(|config| second.configure(config, &second.ports()));
@@ -129,7 +130,8 @@ fn leaving_stdout_needs_a_confirmation_only_while_that_relay_runs() {
     for mode in ["wal", "poll"] {
         let (mut shop, receiver) = webhook_shop(mode);
         let original = shop.rig.config.clone();
-        shop.rig.use_stdout();
+        shop.rig.configure(|config| config.stdout());
+        shop.rig.confirm(&shop.call("run").log).assert_success();
         let printing = start(&shop.rig);
         shop.rig.configure_unconfirmed(|_| original);
         shop.call("run").assert_said(4, &[UNCONFIRMED]);

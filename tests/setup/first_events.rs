@@ -1,4 +1,4 @@
-//! The events that a service writes between the short migration and the slot.
+//! The events that a service writes before the slot exists.
 
 use walpost_testkit::ordinary::{Mode, Ordinary, Role};
 
@@ -7,6 +7,7 @@ use super::short_migration::{UP, assert_published, call, empty, migrate, write};
 use crate::support::rig::{LIMIT, eventually};
 
 const GAP: &str = "[outbox_rows_skipped]";
+const CHOICES: [&str; 3] = ["[rows_before_slot]", "--older-rows send", "--older-rows leave"];
 
 fn migrated() -> Ordinary {
     let shop = empty(Mode::Wal);
@@ -31,24 +32,104 @@ fn assert_gap_is_closed_by_replay(shop: &Ordinary) {
     assert_published(shop, [1]);
 }
 
+/// Asserts that the relay publishes nothing until a decision, and then the event 1 before a later one.
+#[track_caller]
+fn assert_sent_first_on_request(shop: &Ordinary) {
+    write(shop, 2);
+    call(shop, "run --drain").assert_said(4, &CHOICES);
+    call(shop, "check").assert_said(5, &CHOICES);
+    call(shop, "status").assert_said(10, &CHOICES);
+    assert_published(shop, []);
+    call(shop, "init --older-rows send").assert_success();
+    call(shop, "run --drain").assert_success();
+    assert_published(shop, [1, 2]);
+    let checked = call(shop, "check");
+    assert!(checked.code() == Some(0) && !says(&checked, "[outbox_rows_"), "{checked:?}");
+
+    // The decision is used up.
+    call(shop, "init --older-rows send").assert_success();
+    shop.sql(Role::Relay, "DELETE FROM walpost.backfill").unwrap();
+    call(shop, "run --drain").assert_success();
+    assert_published(shop, [1, 2]);
+}
+
 #[test]
-fn they_are_a_gap_also_if_an_administrator_has_created_the_slot() {
+fn they_need_a_decision_however_busy_the_server_is() {
     let shop = migrated();
+    for _ in 0..150 {
+        shop.sql(Role::Owner, "SELECT pg_current_xact_id()").unwrap();
+    }
+    shop.sql(Role::Owner, "ALTER PUBLICATION walpost DROP TABLE outbox; ALTER PUBLICATION walpost ADD TABLE outbox")
+        .unwrap();
+    write(&shop, 1);
+    call(&shop, "init").assert_said(4, &CHOICES);
+    assert_sent_first_on_request(&shop);
+}
+
+#[test]
+fn they_need_a_decision_if_an_administrator_has_created_the_slot_beside_an_older_one() {
+    let shop = empty(Mode::Wal);
+    create_slot(&shop, "other");
+    migrate(&shop, &UP).unwrap();
     write(&shop, 1);
     create_slot(&shop, "walpost");
-    call(&shop, "init").assert_said(0, &[GAP]);
-    assert_gap_is_closed_by_replay(&shop);
+    // The update makes the row look newer than the slot.
+    shop.sql(Role::Owner, "UPDATE outbox SET type = type").unwrap();
+    call(&shop, "init").assert_said(4, &CHOICES);
+    assert_sent_first_on_request(&shop);
 }
 
 #[test]
 #[ignore = "slow: starts a server"]
-fn they_are_a_gap_if_the_relay_creates_the_slot_beside_an_older_one() {
-    let mut shop = empty(Mode::Wal);
-    create_slot(&shop, "other");
-    migrate(&shop, &UP).unwrap();
+fn they_need_a_decision_if_the_relay_creates_the_slot() {
+    let mut shop = migrated();
     write(&shop, 1);
     shop.configure(|config| config.set("source", "create", "true")).unwrap();
-    assert_gap_is_closed_by_replay(&shop);
+    call(&shop, "run").assert_said(4, &CHOICES);
+    assert_sent_first_on_request(&shop);
+}
+
+#[test]
+fn they_stay_unsent_on_request_and_a_new_slot_asks_again() {
+    let shop = migrated();
+    write(&shop, 1);
+    call(&shop, "init --older-rows leave").assert_success();
+    write(&shop, 2);
+    call(&shop, "run --drain").assert_success();
+    assert_published(&shop, [2]);
+
+    call(&shop, "checkpoint forget").assert_success();
+    eventually("the drop", || shop.sql(Role::Administrator, "SELECT pg_drop_replication_slot('walpost')").is_ok());
+    call(&shop, "init").assert_said(4, &CHOICES);
+    call(&shop, "run --drain").assert_said(4, &CHOICES);
+}
+
+#[test]
+fn a_slot_that_was_streamed_without_an_answer_needs_no_decision() {
+    let shop = migrated();
+    write(&shop, 1);
+    call(&shop, "init --older-rows leave").assert_success();
+    call(&shop, "run --drain").assert_success();
+    shop.sql(Role::Relay, "DELETE FROM walpost.destination WHERE sink = ''").unwrap();
+    shop.sql(Role::Administrator, "SELECT pg_stat_reset_replication_slot('walpost')").unwrap();
+    write(&shop, 2);
+    call(&shop, "run --drain").assert_success();
+    assert_published(&shop, [2]);
+}
+
+#[test]
+fn the_notes_of_format_1_apply() {
+    let shop = migrated();
+    write(&shop, 1);
+    call(&shop, "init --older-rows send").assert_success();
+    let store = |notes: &str| {
+        shop.sql(Role::Relay, &format!("UPDATE walpost.destination SET place = '{notes}' WHERE sink = ''")).unwrap();
+    };
+    store(r#"{"older_rows_1": {"public.outbox": "undecided"}, "confirmed_1": ["mode-00000000"]}"#);
+    call(&shop, "run --drain").assert_said(4, &CHOICES);
+    store(r#"{"older_rows_1": {"public.outbox": "decided"}, "backfills_1": {"public.outbox": "created_at"}}"#);
+    call(&shop, "run --drain").assert_success();
+    assert_published(&shop, [1]);
 }
 
 #[test]
@@ -84,18 +165,6 @@ fn a_first_start_that_missed_nothing_has_no_warning_beside_another_slot() {
 
 #[test]
 #[ignore = "slow: starts a server"]
-fn the_rows_of_a_table_that_is_older_than_its_membership_are_no_gap() {
-    let shop = migrated();
-    shop.sql(Role::Owner, "DROP PUBLICATION walpost; DROP SCHEMA walpost").unwrap();
-    write(&shop, 1);
-    migrate(&shop, &["config", "sql", "--short", "--grant-to", "walpost"]).unwrap();
-    let init = call(&shop, "init");
-    assert!(says(&init, "[rows_before_slot]") && !says(&init, GAP), "{init:?}");
-    assert!(!says(&call(&shop, "status"), GAP));
-}
-
-#[test]
-#[ignore = "slow: starts a server"]
 fn the_migration_lets_the_relay_use_a_closed_schema() {
     let shop = empty(Mode::Wal);
     shop.sql(Role::Administrator, "REVOKE ALL ON SCHEMA public FROM PUBLIC").unwrap();
@@ -103,8 +172,8 @@ fn the_migration_lets_the_relay_use_a_closed_schema() {
         .unwrap();
     migrate(&shop, &UP).unwrap();
     write(&shop, 1);
-    call(&shop, "init").assert_said(0, &[GAP]);
-    assert_gap_is_closed_by_replay(&shop);
+    call(&shop, "init").assert_said(4, &CHOICES);
+    assert_sent_first_on_request(&shop);
 
     shop.sql(Role::Administrator, "REVOKE ALL ON SCHEMA public FROM walpost").unwrap();
     let checked = call(&shop, "check");
@@ -127,24 +196,4 @@ fn instances_that_create_the_slot_together_do_not_race() {
         assert!(!says(&ended, "unexpected") && !says(&ended, GAP), "{ended:?}");
     }
     assert_published(&shop, [1]);
-}
-
-#[test]
-#[ignore = "slow: starts two servers"]
-fn an_update_hides_no_gap_and_a_delete_that_may_be_rolled_back_is_only_a_warning() {
-    let shop = migrated();
-    write(&shop, 1);
-    shop.sql(Role::Owner, "UPDATE outbox SET type = type").unwrap();
-    call(&shop, "init").assert_said(0, &[GAP]);
-    assert_gap_is_closed_by_replay(&shop);
-
-    let shop = migrated();
-    create_slot(&shop, "walpost");
-    write(&shop, 1);
-    shop.sql(Role::Owner, "BEGIN; DELETE FROM outbox; ROLLBACK").unwrap();
-    eventually("the statistics", || {
-        shop.value("SELECT pg_stat_get_tuples_deleted('outbox'::regclass)").unwrap() == "1"
-    });
-    let init = call(&shop, "init");
-    assert!(says(&init, "[outbox_rows_maybe_skipped] … rolled back") && !says(&init, GAP), "{init:?}");
 }

@@ -147,7 +147,7 @@ fn only_the_rows_or_the_file_turn_a_guess_into_a_refusal() {
         rig.sql(&format!("INSERT INTO outbox (aggregateid, {column}) SELECT 'a', * FROM (VALUES {values}) AS given"));
         assert_report(&rig, expected, &format!("{index} with {values}"));
     }
-    call(&rig, "init").assert_said(0, &[&format!("warning: {CODE}"), "COMMENT ON INDEX … otherwise … DROP INDEX"]);
+    rig.set_up(&[]).assert_said(0, &[&format!("warning: {CODE}"), "COMMENT ON INDEX … otherwise … DROP INDEX"]);
     call(&rig, "check").assert_said(0, &[&format!("warning: {CODE}")]);
 
     rig = outbox_rig("marker_named");

@@ -186,7 +186,7 @@ fn after_a_reset_that_left_the_slot_walpost_works_or_names_remove() {
     init.assert_said(0, &["walpost remove --accept-loss --yes"]);
     drained.assert_said(4, &["walpost remove --accept-loss --yes"]);
     call(&shop, "remove --accept-loss --yes").assert_success();
-    call(&shop, "init").assert_success();
+    call(&shop, "init --older-rows leave").assert_success();
     write(&shop, 2);
     call(&shop, "run --drain").assert_success();
     assert_published(&shop, [2]);

@@ -32,7 +32,7 @@ fn reports_topics_failures_and_idle_rules_without_any_payload() {
         { header = "ip", action = "drop" }, { header = "agent", action = "drop" }]"#;
     rig.configure(|config| config.outbox_key("headers_column", r#""meta""#).outbox_key("redact", rules));
     let all_fail = "[rows_would_fail] … 200 of the newest 200 rows … /topic/orders.v1";
-    rig.call(&["init"]).assert_said(0, &[all_fail]);
+    rig.set_up(&[]).assert_said(0, &[all_fail]);
     rig.call(&["check"]).assert_said(5, &[all_fail]);
 
     insert(&rig, "order", 150);
@@ -63,7 +63,7 @@ fn samples_the_last_pages_without_an_index_and_passes_without_select() {
         rig.configure(Config::stdout);
         insert(&rig, "not valid", 30_000);
         insert(&rig, "order", 400);
-        rig.call(&["init"]).assert_said(0, &["[rows_tried] … 200 of the 200 rows in the last pages"]);
+        rig.set_up(&[]).assert_said(0, &["[rows_tried] … 200 of the 200 rows in the last pages"]);
         let role = rig.database.name().to_owned();
         rig.sql(&format!("CREATE ROLE {role} LOGIN REPLICATION"));
         rig.call(&["init", "--grant-to", &role]).assert_success();
@@ -78,7 +78,7 @@ fn samples_the_last_pages_without_an_index_and_passes_without_select() {
 fn payload_in_a_large_object_is_an_error() {
     let mut rig = rig("trial_oid", &table("serial PRIMARY KEY", "").replace("jsonb", "oid"));
     rig.configure(Config::stdout);
-    rig.call(&["init"]).assert_said(0, &["[payload_large_object]"]);
+    rig.set_up(&[]).assert_said(0, &["[payload_large_object]"]);
     rig.call(&["check"]).assert_said(5, &["[payload_large_object]"]);
 }
 
@@ -89,7 +89,7 @@ fn small_table_without_an_index_is_sorted_by_its_time() {
     insert(&rig, "order", 300);
     insert(&rig, "not valid", 200);
     rig.sql("UPDATE outbox SET meta = NULL WHERE aggregatetype = 'order'");
-    rig.call(&["init"]).assert_said(0, &["[rows_would_fail] … 200 of the newest 200"]);
+    rig.set_up(&[]).assert_said(0, &["[rows_would_fail] … 200 of the newest 200"]);
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn between_two_inserts<T>(rig: &Rig, table: &str, work: impl FnOnce(&str) -> T) 
 fn init_waits_for_open_writer_and_publishes_no_partial_transaction() {
     let rig = with_new_outbox("inflight");
     let init = between_two_inserts(&rig, "second", |pid| {
-        let init = rig.walpost.begin(&["init"]).unwrap();
+        let init = rig.walpost.begin(&["init", "--older-rows", "leave"]).unwrap();
         init.wait_for_log(&format!("pid {pid}"), LIMIT).unwrap();
         rig.sql("INSERT INTO second VALUES (3, 'order', 'beside', 'early')");
         assert!(init.is_running());
@@ -61,6 +61,10 @@ fn init_waits_for_open_writer_and_publishes_no_partial_transaction() {
 #[test]
 fn creating_relay_waits_for_open_writer_of_partition() {
     let mut rig = with_new_outbox("creating");
+    // Before the first start, the writer's rows need a decision.
+    rig.sql(
+        r#"UPDATE walpost.destination SET place = '{"older_rows_1": {"public.second": "decided"}}' WHERE sink = ''"#,
+    );
     rig.configure(|config| config.set("source", "create", "true"));
     let relay = between_two_inserts(&rig, "part", |pid| {
         let relay = rig.start();

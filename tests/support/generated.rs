@@ -50,7 +50,7 @@ impl Generated {
         let source = format!("[source]\nslot = \"{}\"", rig.database.name());
         let file = file.join("\n").replace("[source]", &source);
         rig.walpost.configure_as(&format!("{file}\n[sink]\ntype = \"stdout\"\n[http]\nlisten = \"off\"\n")).unwrap();
-        let ended = rig.call(&["init"]);
+        let ended = rig.set_up(&[]);
         assert_eq!(ended.code(), Some(0), "{file}\n{}\n{}", ended.output, ended.log);
     }
 }

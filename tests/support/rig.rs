@@ -300,10 +300,16 @@ impl Rig {
         self.configure(|config| config.kafka(&kafka.network().address().to_string()));
     }
 
-    /// Runs `walpost init` and asserts that it succeeds.
+    /// Runs `walpost init` and asserts that it succeeds. It leaves any rows from before the slot unsent.
     #[track_caller]
     pub(crate) fn init(&self) {
-        self.call(&["init"]).assert_success();
+        self.set_up(&[]).assert_success();
+    }
+
+    /// Runs `walpost init` with these options, and leaves any rows from before the slot unsent.
+    #[track_caller]
+    pub(crate) fn set_up(&self, options: &[&str]) -> Ended {
+        self.walpost.call_leaving_older_rows(&[&["init"], options].concat()).unwrap()
     }
 
     /// Runs the `init --confirm` that a text suggests first.

@@ -15,7 +15,7 @@ fn pruning_resumes_once_the_old_rows_of_a_table_without_times_are_gone() {
                      AND pg_current_wal_lsn() > '100/0' AND (pg_control_checkpoint()).timeline_id > 1";
     assert_eq!(rig.value(is_old), "t");
     rig.insert("old", 0, 200_000);
-    rig.call(&["init", "--with-prune"]).assert_success();
+    rig.set_up(&["--with-prune"]).assert_success();
     let count_after_prune = |key: &str| {
         rig.insert(key, 0, 1);
         rig.catch_up();
@@ -64,7 +64,7 @@ fn a_key_ends_on_its_newest_event_when_a_frozen_row_gets_a_recent_commit_time() 
     call(&shop, "checkpoint forget").assert_success();
     shop.sql(Role::Administrator, "VACUUM FREEZE").unwrap();
     shop.postgres.wrap_around(first - 300).unwrap();
-    call(&shop, "init").assert_success();
+    call(&shop, "init --older-rows leave").assert_success();
     shop.insert(ROUTE, "new", "3").unwrap();
     call(&shop, "run --drain").assert_success();
     advance(&shop, 400);

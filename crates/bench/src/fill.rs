@@ -108,7 +108,7 @@ fn insert(rows: u32) -> String {
 }
 
 fn call(shop: &Ordinary, arguments: &[&str]) -> Result<()> {
-    let ended = shop.call(arguments)?;
+    let ended = shop.walpost.call_leaving_older_rows(arguments)?;
     ensure!(ended.status.success(), "{}", ended.log);
     Ok(())
 }

@@ -19,7 +19,6 @@ mod backlog;
 mod catalog;
 mod closing;
 mod evidence;
-mod first_rows;
 mod gap;
 #[cfg(test)]
 mod model;
@@ -33,11 +32,10 @@ mod records;
 mod tests;
 mod writes;
 
-pub use backlog::{Backlog, LateEntry, needs_backlog};
+pub use backlog::{Backlog, LateEntry, Origin, needs_backlog, needs_origin};
 pub use catalog::{Bypass, CatalogFacts, Details, FormerTable, Leaf, OutboxFacts, ServerPoint, Setup};
 pub use closing::{Obstacle, Reading};
 pub use evidence::{Assessment, leaves_to_inspect, needs_details};
-pub use first_rows::{FirstRows, Origin, needs_first_rows, needs_origin};
 pub use gap::{Certainty, Change, Gap, GapDetails, OpenGap, StoredGap};
 pub use occasion::Occasion;
 pub use planner::plan;

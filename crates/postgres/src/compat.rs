@@ -135,9 +135,9 @@ mod snapshot_rows_methods {
 
 /// Re-exported by `admin::setup`.
 pub(crate) mod in_admin_setup {
+    pub use crate::set_up::reference_table;
     pub use crate::set_up::released::additions::*;
     pub use crate::set_up::released::wal::*;
-    pub use crate::set_up::{Applied, Unpublished, reference_table};
 }
 
 /// Re-exported by `admin::patroni`.

@@ -19,7 +19,7 @@ pub use catalog::{
 };
 pub use gap_rows::{GapRows, may_be_truncated};
 pub use listing::{Lister, UnprovenRows, await_writers};
-pub use origin::{is_slot_read, origin};
+pub use origin::{is_slot_read, oldest_row_xid, origin};
 pub use records::{RecordStore, Stored, stored_periods};
 
 use crate::admin::recorded_sql::ENTRIES;

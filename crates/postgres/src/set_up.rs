@@ -30,7 +30,7 @@ mod step;
 pub mod triggers;
 mod wanted;
 
-pub use apply::{Applied, Unpublished, apply, apply_without_slot, is_under_way};
+pub use apply::{apply, apply_without_slot, is_under_way};
 pub use batch::Batch;
 pub use facts::Facts;
 pub use plan::{Difference, Plan, plan, plan_repair, plan_without_slot};

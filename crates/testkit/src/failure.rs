@@ -72,7 +72,7 @@ impl fmt::Debug for Error {
 /// [`Error::Refused`] if it does not exit with code 0.
 pub fn succeed(walpost: &Walpost, command: &'static str) -> Result<(), Error> {
     let arguments: Vec<&str> = command.split(' ').collect();
-    let output = walpost.call(&arguments)?;
+    let output = walpost.call_leaving_older_rows(&arguments)?;
     match output.code() {
         Some(0) => Ok(()),
         _ => Err(Error::Refused { command, status: output.status, log: output.log }),

@@ -151,6 +151,19 @@ impl Walpost {
         self.begin(arguments)?.wait(COMMAND_LIMIT)
     }
 
+    /// Like [`call`](Self::call). If `init` asks about rows from before the slot, runs it again to leave them unsent.
+    ///
+    /// # Errors
+    ///
+    /// Fails like that method.
+    pub fn call_leaving_older_rows(&self, arguments: &[&str]) -> Result<Ended, Error> {
+        let ended = self.call(arguments)?;
+        if arguments.first() == Some(&"init") && ended.log.contains("--older-rows") {
+            return self.call(&[arguments, &["--older-rows", "leave"]].concat());
+        }
+        Ok(ended)
+    }
+
     /// Starts `walpost run`.
     ///
     /// # Errors

@@ -106,7 +106,7 @@ list! {
     wal::unfillable_tables: Wal, Setup, [Check, Status, Start];
     wal::backfills: Wal, Role, [Check, Status, Takeover], NotInRelay(ReadsRows);
     wal::planned_backfills: Wal, Setup, [BeforeSetUp];
-    wal::backfill_suggestions: Wal, Advice, [Check];
+    wal::undecided_rows: Wal, Setup, [Check, Status, Wait], NotInRelay(RelaySeesIt);
     wal::retention: Wal, Role, [Check, Status], NotInRelay(RelaySeesIt);
     wal::partitions: Wal, Role, [Check, Status, Relay];
     dlq::orphans: Wal, Setup, [Check, Status], NotInRelay(ReadsRows);
@@ -179,7 +179,6 @@ mod tests {
         let cannot_fail = [
             "servers::certificate",
             "wal::preflight_advice",
-            "wal::backfill_suggestions",
             "failover::forecast",
             "rows::deletes",
             "rows::asynchronous_writers",

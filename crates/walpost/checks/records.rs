@@ -4,8 +4,8 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::objects::{Object, RelayTable};
 
 use super::{Checked, Context, User};
-use crate::operations::reconfiguring::confirmation::Review;
 use crate::backends::discards;
+use crate::operations::reconfiguring::confirmation;
 use crate::operations::reconfiguring::profile::Profile;
 use crate::operations::reconfiguring::{destination, switch};
 use crate::operations::recovering::backfill;
@@ -38,7 +38,7 @@ pub(super) async fn changes(context: &Context) -> Checked {
     if context.user == User::Check {
         destination::identify(&context.configured).await;
     }
-    Ok(Review::of(context.sql().await?, &context.configured).await?.findings())
+    Ok(confirmation::review(context.sql().await?, &context.configured).await?.findings())
 }
 
 /// Reports the events that a topic without subscribers may have discarded.

@@ -13,10 +13,11 @@ use crate::backends::factory;
 use crate::operations::checking::schema_check;
 use crate::operations::prune;
 use crate::operations::reconfiguring::added_outboxes;
-use crate::operations::recovering::{backfill, continuity};
+use crate::operations::recovering::backfill;
 use crate::operations::rows::changes;
 use crate::operations::rows::coverage;
 use crate::operations::rows::tables::time_column;
+use crate::operations::setting_up::older_rows;
 use crate::operations::setting_up::patterns;
 
 /// The preflight errors about what the relay stores, which stop its first stream.
@@ -169,22 +170,13 @@ pub(super) async fn planned_backfills(context: &Context) -> Checked {
     Ok(pending.into_iter().filter_map(Result::err).collect())
 }
 
-/// Suggests a backfill for existing rows, until the relay has published an event.
-pub(super) async fn backfill_suggestions(context: &Context) -> Checked {
-    let position = context.position().await?;
-    let is_unused = match &position.stored {
-        Ok(Some(stored)) => stored.commit_time.is_none(),
-        _ => position.usage.slot.is_none(),
-    };
-    if !is_unused {
-        return Ok(Vec::new());
-    }
+/// Reports rows from before the slot, for which the relay awaits a decision.
+pub(super) async fn undecided_rows(context: &Context) -> Checked {
     let sql = context.sql().await?;
-    let mut without_older_rows = Vec::new();
-    if position.usage.slot.is_some() {
-        without_older_rows = continuity::without_adopted_rows(sql, &context.configured).await?;
+    if context.user == User::Check && context.inspection().await?.slot.is_none() {
+        return Ok(Vec::from_iter(older_rows::forecast(sql, &context.configured).await));
     }
-    Ok(backfill::suggestions(sql, &context.configured, |table| !without_older_rows.contains(table)).await)
+    Ok(Vec::from_iter(older_rows::finding(sql, &context.configured).await?))
 }
 
 /// Reports what keeps a prune from proving or removing rows.

@@ -92,7 +92,7 @@ impl Repair {
                 return commands::accept_deletes(settings, request.is_agreed, note).await;
             }
             if confirms_sink {
-                commands::confirm_sink(&settings).await?;
+                Box::pin(commands::confirm_sink(&settings)).await?;
             }
             commands::repair_with(settings, request, note).await
         })

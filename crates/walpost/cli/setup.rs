@@ -5,7 +5,7 @@ use walpost_postgres::admin::publication_change::PublicationChange;
 
 use super::{ConfigFile, dlq};
 use crate::commands::Migration;
-use crate::operations::setting_up::wanted::Extras;
+use crate::operations::setting_up::wanted::{Choice, Extras};
 use crate::{commands, config};
 
 #[derive(Debug, Args)]
@@ -17,6 +17,12 @@ pub(super) struct Init {
     /// For a migration, use `walpost config sql`.
     #[arg(long, conflicts_with_all = ["retire", "accept_gap"])]
     dry_run: bool,
+    /// What to do with the outbox rows that are older than the slot
+    ///
+    /// The relay publishes nothing until that is decided. The option has no effect after the relay's first start.
+    #[arg(long, value_name = "CHOICE")]
+    #[arg(conflicts_with_all = ["retire", "accept_gap", "accept_discarded", "confirm", "alter_publication"])]
+    older_rows: Option<OlderRows>,
     /// Only let the relay skip this table, which you have removed from the file
     #[arg(long, value_name = "TABLE", conflicts_with_all = SETUP_OPTIONS)]
     pub(super) retire: Option<dlq::Outbox>,
@@ -59,6 +65,23 @@ pub(super) enum Alteration {
     ViaRoot,
 }
 
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum OlderRows {
+    /// Publish them first, with a backfill
+    Send,
+    /// Never publish them
+    Leave,
+}
+
+impl From<OlderRows> for Choice {
+    fn from(older_rows: OlderRows) -> Self {
+        match older_rows {
+            OlderRows::Send => Self::Send,
+            OlderRows::Leave => Self::Leave,
+        }
+    }
+}
+
 impl From<Alteration> for PublicationChange {
     fn from(alteration: Alteration) -> Self {
         match alteration {
@@ -82,12 +105,13 @@ impl Init {
             return commands::accept_discarded(settings, topic).await;
         }
         if !self.confirm.is_empty() {
-            return commands::confirm(settings, &self.confirm).await;
+            return Box::pin(commands::confirm(settings, &self.confirm)).await;
         }
         if let Some(change) = self.alter_publication {
             return commands::alter_publication(settings, change.into(), &self.unaffected_slot, self.dry_run).await;
         }
-        commands::init_with(settings, self.setup.extras(), self.dry_run).await
+        let extras = Extras { older_rows: self.older_rows.map(Choice::from), ..self.setup.extras() };
+        commands::init_with(settings, extras, self.dry_run).await
     }
 }
 
@@ -123,7 +147,14 @@ pub(super) struct Setup {
 impl Setup {
     pub(super) fn extras(&self) -> Extras {
         let Self { partitioned: is_partitioned, with_outbox, with_coverage, with_enqueue, .. } = *self;
-        Extras { with_outbox, is_partitioned, with_coverage, with_enqueue, grant_to: self.grant_to.clone() }
+        Extras {
+            with_outbox,
+            is_partitioned,
+            with_coverage,
+            with_enqueue,
+            grant_to: self.grant_to.clone(),
+            older_rows: None,
+        }
     }
 }
 

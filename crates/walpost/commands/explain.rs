@@ -39,7 +39,7 @@ use crate::hint::{command, quoted};
 use crate::operations::error::SetupError;
 use crate::operations::monitoring::slot_copy;
 use crate::operations::reading::{preview, selection};
-use crate::operations::reconfiguring::confirmation::Review;
+use crate::operations::reconfiguring::confirmation;
 use crate::operations::reconfiguring::orphaned_dlq;
 use crate::operations::recovering::backfill;
 use crate::operations::rows::state::{Evidence, States, TableStates};
@@ -159,7 +159,7 @@ async fn read_progress(sql: &sql::Session, settings: &Settings) -> Result<Option
 }
 
 async fn check_setup(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
-    let (changes, dlq) = tokio::join!(Review::of(sql, settings), check_dlq(sql, settings));
+    let (changes, dlq) = tokio::join!(confirmation::review(sql, settings), check_dlq(sql, settings));
     for finding in changes?.findings() {
         output::warning(&finding.into());
     }

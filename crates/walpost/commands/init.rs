@@ -7,10 +7,9 @@ pub(super) mod records;
 mod repair;
 mod summary;
 
-use std::cell::Cell;
-
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::sessions::on_standby;
@@ -26,6 +25,7 @@ use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::long_reads;
 use crate::operations::reconfiguring::{confirmation, triggers};
+use crate::operations::setting_up::older_rows;
 use crate::operations::setting_up::polled::Polled;
 use crate::operations::setting_up::setup::{Preparation, create_dlq_topic, needs_repair, refuse_foreign_code};
 use crate::operations::setting_up::wanted::Extras;
@@ -63,9 +63,9 @@ pub(crate) async fn init_with(settings: Settings, extras: Extras, is_dry_run: bo
     refuse_foreign_code(&sql, &settings).await?;
     drop(sql);
     let run = if is_dry_run { Run::Dry } else { repair::tables_and_grants(&settings, &extras).await? };
-    let progress = Cell::new(Progress::Complete);
+    let mut progress = Progress::Complete;
     let work = async {
-        progress.set(prepare(&settings, &extras, run).await?);
+        progress = prepare(&settings, &extras, run).await?;
         Ok(Exit::Success)
     };
     long_reads::command(&settings, work).await?;
@@ -75,8 +75,9 @@ pub(crate) async fn init_with(settings: Settings, extras: Extras, is_dry_run: bo
     if let Some(role) = &extras.grant_to {
         report!("The role {role:?} has the relay's privileges");
     }
-    match progress.get() {
-        Progress::Complete => finish(&settings).await?,
+    match progress {
+        Progress::Complete => finish(&settings, None).await?,
+        Progress::Undecided(refusal) => finish(&settings, Some(&refusal)).await?,
         Progress::LeftToRelay => output::report(Hint::new("Next: with the URL of that role, run: ").walpost("init")),
     }
     Ok(Exit::Success)
@@ -92,9 +93,11 @@ enum Run {
 }
 
 /// How far the session's role has got.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 enum Progress {
     Complete,
+    /// All objects exist, and the relay awaits a decision about the rows from before the slot.
+    Undecided(Box<Finding>),
     /// Only the role that `--grant-to` names may do the rest.
     LeftToRelay,
 }
@@ -143,9 +146,6 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     let prepared = preparation.apply(settings).await?;
     drop_triggers(preparation.session(), settings).await?;
     problems::print(&prepared.warnings, "warning", output::report_problem);
-    for unpublished in prepared.older_rows(settings) {
-        output::report(Hint::new("note: ").append(unpublished));
-    }
     for warning in preparation.warnings(settings).await {
         output::report(Hint::new("note: ").append(warning));
     }
@@ -155,7 +155,13 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
         None => report!("the checkpoint is unchanged"),
     }
     confirmation::ensure_no_abandoned_dead_letters(preparation.session(), settings).await?;
-    Ok(Progress::Complete)
+    if let Some(choice) = extras.older_rows {
+        for line in Box::pin(older_rows::decide(preparation.session(), settings, choice)).await? {
+            report!("{line}");
+        }
+    }
+    let refusal = Box::pin(older_rows::refusal(preparation.session(), settings)).await?;
+    Ok(refusal.map_or(Progress::Complete, |refusal| Progress::Undecided(Box::new(refusal))))
 }
 
 /// Drops the triggers of the outboxes that are no longer polled.
@@ -188,7 +194,7 @@ fn announce(plan: &Plan) {
 }
 
 /// Says who can read the relay's tables, runs the checks, and names the next step.
-async fn finish(settings: &Settings) -> Result<(), SetupError> {
+async fn finish(settings: &Settings, undecided: Option<&Finding>) -> Result<(), SetupError> {
     let context = Context::new(settings, User::AfterSetUp);
     if let Some(access) = Access::read(context.sql().await?).await? {
         report!("{access}");
@@ -201,6 +207,9 @@ async fn finish(settings: &Settings) -> Result<(), SetupError> {
     refuse_errors(&findings)?;
     if let Some(error) = failure {
         return Err(error.into());
+    }
+    if let Some(refusal) = undecided {
+        return Err(CommandError::refusal(refusal).into());
     }
     if findings.iter().any(|finding| finding.code == codes::MODE_CHANGE_UNCONFIRMED) {
         report!("Next: follow the steps in `walpost man --read polling#switching-modes`");

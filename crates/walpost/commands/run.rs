@@ -80,7 +80,7 @@ async fn relay_until(
     let stopper = Sender::new(false);
     let work = async {
         let mut relay = Box::pin(async {
-            let relay = relay(settings.clone(), end, status.clone(), stopper.clone());
+            let relay = Box::pin(relay(settings.clone(), end, status.clone(), stopper.clone()));
             #[cfg(feature = "kafka")]
             let relay = crate::runtime::partitions::recording(settings, &status, relay);
             let outcome = relay.await;

@@ -1,6 +1,7 @@
 //! Keeps a change to a relay's settings from losing events: another outbox, sink, mode, name or DLQ.
 
 pub(crate) mod added_outboxes;
+pub(crate) mod change;
 pub(crate) mod confirmation;
 pub(crate) mod destination;
 pub(crate) mod observed;

@@ -69,7 +69,7 @@ async fn is_backfilling(settings: &Settings, status: &SharedStatus) -> bool {
     if advanced_at.is_some_and(|advanced_at| status.clock().now().since(advanced_at) < GRACE_PERIOD) {
         return true;
     }
-    if settings.backfills().is_empty() || !matches!(status.lock().phase, Phase::StandingBy(_)) {
+    if !matches!(status.lock().phase, Phase::StandingBy(_)) {
         return false;
     }
     let Ok(sql) = settings.connect(STATEMENT_TIMEOUT).await else { return false };

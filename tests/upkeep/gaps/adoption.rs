@@ -10,6 +10,11 @@ use crate::support::rig::{Rig, eventually};
 
 const COLUMNS: &str = "id uuid DEFAULT gen_random_uuid(), aggregateid text, payload text";
 const VIA_ROOT: &str = "ALTER PUBLICATION $ SET (publish_via_partition_root = true)";
+const READ_SLOT: [&str; 2] = [
+    "SELECT pg_logical_emit_message(true, 'heartbeat', '')",
+    "SELECT count(*) FROM pg_logical_slot_peek_binary_changes('$', NULL, NULL, \
+     'proto_version', '1', 'publication_names', '$')",
+];
 const CREATE_SLOT: &str = "SELECT pg_create_logical_replication_slot('$', 'pgoutput')";
 
 /// The steps that store the first checkpoint on another program's slot.
@@ -35,7 +40,7 @@ fn left_by_connector(options: &str) -> Rig {
     rig.add_table("public.events", "events", &[]);
     change(&rig, &[&format!("CREATE PUBLICATION $ FOR ALL TABLES {options}")]);
     add(&rig, "history");
-    change(&rig, &[CREATE_SLOT]);
+    change(&rig, &[CREATE_SLOT, READ_SLOT[0], READ_SLOT[1]]);
     rig
 }
 

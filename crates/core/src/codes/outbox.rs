@@ -36,8 +36,9 @@ section! {
         "`init` waits for open transactions that write to an outbox.";
     WRITERS_TIMEOUT = "writers_timeout":
         "Transactions that write to an outbox did not end in time. End them and try again.";
-    ROWS_BEFORE_SLOT = "rows_before_slot" (Passing):
-        "Rows from before the slot are not published. Backfill them if needed.";
+    ROWS_BEFORE_SLOT = "rows_before_slot" (Lasting):
+        "The outbox has rows from before the slot. Nothing is published until you [send or leave \
+         them](backfill.md#rows-from-before-the-slot).";
     ROWS_BEFORE_PUBLICATION = "rows_before_publication" (Passing):
         "Rows from before the table was published are not published. Backfill them if needed.";
     ROWS_UNPROVEN = "rows_unproven" (Lasting):

@@ -139,4 +139,24 @@ impl Planner<'_> {
             self.plan.notices.push(PlanNotice::Late { table: outbox.table.clone(), entry, has_gap });
         }
     }
+
+    /// Opens a gap for each outbox, whether or not it has rows yet. Any that it gets before the new slot are lost too.
+    pub(super) fn lose_backlog(&mut self) {
+        let start = self.catalog.backlog.as_ref().map_or(ServerPoint { time: EARLIEST, xid: 0 }, Backlog::start);
+        for outbox in self.catalog.outboxes.iter().filter(|outbox| outbox.is_streamed()) {
+            self.open_gap(&outbox.table, Change::SlotUnreadable, start);
+            self.plan.notices.push(PlanNotice::Adopted { table: outbox.table.clone(), change: Change::SlotUnreadable });
+        }
+    }
+
+    /// Opens a gap for each outbox with rows, because any of them may have been waiting in the lost DLQ.
+    pub(super) fn lose_dead_letters(&mut self) {
+        for outbox in self.catalog.outboxes.iter().filter(|outbox| outbox.is_streamed()) {
+            if outbox.origin.is_some_and(|origin| !origin.may_have_had_rows) {
+                continue;
+            }
+            self.open_gap(&outbox.table, Change::RecordsLost, ServerPoint { time: EARLIEST, xid: 0 });
+            self.plan.notices.push(PlanNotice::Adopted { table: outbox.table.clone(), change: Change::RecordsLost });
+        }
+    }
 }

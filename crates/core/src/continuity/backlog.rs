@@ -25,6 +25,25 @@ pub struct Backlog {
     pub members: BTreeMap<u32, i64>,
 }
 
+/// How an outbox came to be. It is read only for one whose entries the relay has not stored.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Origin {
+    /// The transaction that created the table.
+    pub created_xid: i64,
+    /// The oldest transaction among the first rows in its files, if the role can read a row.
+    pub oldest_row_xid: Option<i64>,
+    /// Whether the table may have had a row that was committed.
+    pub may_have_had_rows: bool,
+    /// Whether the statistics have counted an update, which hides the age of a row.
+    pub has_updates: bool,
+}
+
+/// Returns whether the plan depends on an outbox's [`Origin`].
+#[must_use]
+pub fn needs_origin(records: &Records, outbox: &OutboxFacts) -> bool {
+    outbox.is_streamed() && !outbox.is_pattern && records.entries_of(outbox).is_empty()
+}
+
 /// Why an entry may not apply to the older rows of a backlog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LateEntry {
@@ -50,14 +69,37 @@ impl Backlog {
 
     /// Returns why the outbox's entries may miss rows of the backlog. One entry that has all rows is enough.
     pub(super) fn late_entry(&self, outbox: &OutboxFacts) -> Option<LateEntry> {
-        // However far another slot holds the backlog's start back, no row is older than its table.
-        let first_xid = self.birth_of(outbox).map_or(self.xid, |birth| self.xid.max(birth + 1));
+        // However far another slot holds the backlog's start back, an entry that is older than all rows misses none.
+        let first_xid = self.joined_before_rows(outbox).map_or(self.xid, |joined| self.xid.max(joined + 1));
         let mut mildest = None;
         for entry in &outbox.entries {
             let change = self.change_since(entry, first_xid)?;
             mildest = Some(mildest.map_or(change, |earlier| change.min(earlier)));
         }
         mildest
+    }
+
+    /// Returns the transaction that published an outbox, if the table had no row before that.
+    fn joined_before_rows(&self, outbox: &OutboxFacts) -> Option<i64> {
+        let origin = outbox.origin.as_ref()?;
+        let are_rows_intact = !origin.has_updates && outbox.deletes == 0;
+        for entry in outbox.entries.iter().filter(|entry| entry.restriction.is_none()) {
+            let Some(joined_xid) = self.joined_xid(entry) else { continue };
+            // Beside another program, a truncation may have removed older rows that it has not published yet.
+            let has_only_later_rows =
+                entry.has_own_options() && are_rows_intact && origin.oldest_row_xid >= Some(joined_xid);
+            if joined_xid <= origin.created_xid || has_only_later_rows {
+                return Some(joined_xid);
+            }
+        }
+        None
+    }
+
+    fn joined_xid(&self, entry: &PublicationEntry) -> Option<i64> {
+        if entry.members.is_empty() {
+            return self.publications.get(&entry.publication).copied();
+        }
+        entry.members.iter().filter_map(|member| self.members.get(member)).min().copied()
     }
 
     /// Returns how an entry has changed in this transaction or a later one. A row that is gone has just changed.

@@ -35,9 +35,7 @@
 //! slot's position. It compares them with the slot's `catalog_xmin`, which lags behind that position until the reader
 //! has confirmed a later snapshot of the running transactions. The server logs one every 15 seconds.
 //!
-//! A table that is as old as its membership has no row from before it, so that comparison does not apply. Instead,
-//! walpost reports `outbox_rows_skipped` if it has [rows from before the slot](super::first_rows), whoever has created
-//! that.
+//! That comparison does not apply to a table that had no row before its membership.
 //!
 //! A row could be in a gap if it is unproven, and its transaction is not older than the last check before the gap. A
 //! rewrite makes that true for every row of the table or partition. A command that closes a gap keeps nine bytes of

@@ -50,7 +50,7 @@ pub enum Change {
     Rewritten,
     /// A partition has left it and returned.
     Reattached,
-    /// The table is as old as its membership, and had rows before the slot existed.
+    /// The table had rows before the slot existed. Only versions up to 0.7.0 record this and the next two.
     BeforeSlot,
     /// The same may be true, and walpost could not read the slot or the table to find out.
     MaybeBeforeSlot,

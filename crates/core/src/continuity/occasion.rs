@@ -74,9 +74,6 @@ pub enum Occasion<'a> {
     Takeover,
     /// walpost starts over with a new slot, whose backlog begins with the present entries. Only the recorded gaps stay.
     NewSlot,
-    /// A relay is about to stream for the first time, and setup has not stored the entries. Once it streams, its slot
-    /// looks like one that another program has read.
-    FirstStart,
     /// A slot that cannot be read is about to be replaced, without a fill.
     UnreadableSlot,
     /// Setup has created the relay's tables again, for a slot that the relay has read before.
@@ -94,10 +91,7 @@ impl Occasion<'_> {
 
     /// Returns whether the plan compares those facts with the records, which must then be this server's.
     pub(super) fn compares_outboxes(self) -> bool {
-        let has_own_rule = matches!(
-            self,
-            Self::Takeover | Self::NewSlot | Self::FirstStart | Self::UnreadableSlot | Self::LostRecords
-        );
+        let has_own_rule = matches!(self, Self::Takeover | Self::NewSlot | Self::UnreadableSlot | Self::LostRecords);
         self.needs_outboxes() && !has_own_rule
     }
 

@@ -35,10 +35,6 @@ pub fn plan(records: &Records, catalog: &CatalogFacts, event: Occasion<'_>) -> P
         for outbox in &catalog.outboxes {
             planner.inherit_gaps(outbox);
             planner.record_addition(outbox);
-            if planner.awaits_first_start(outbox) {
-                continue;
-            }
-            planner.judge_first_rows(outbox);
             planner.judge_backlog(outbox);
             planner.follow(outbox);
         }
@@ -288,13 +284,7 @@ impl<'a> Planner<'a> {
             Occasion::NewSlot => {
                 self.start_over();
                 for outbox in self.catalog.outboxes.iter().filter(|outbox| outbox.is_streamed()) {
-                    self.judge_first_rows(outbox);
                     self.store_state(outbox);
-                }
-            }
-            Occasion::FirstStart => {
-                for outbox in &self.catalog.outboxes {
-                    self.judge_first_rows(outbox);
                 }
             }
             Occasion::UnreadableSlot => self.lose_backlog(),

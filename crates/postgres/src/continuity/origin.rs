@@ -1,4 +1,4 @@
-//! Reads how an outbox came to be, and whether anything has published it.
+//! Reads how an outbox came to be, and whether anything has read its slot.
 
 use walpost_core::continuity::{Origin, OutboxFacts};
 use walpost_core::table::TableName;
@@ -8,7 +8,6 @@ use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_table};
 use crate::client::sql::{Session, field};
-use crate::objects::RelayTable;
 use crate::xid;
 
 /// In a table without updates and deletes, the oldest rows come first in its files.
@@ -20,27 +19,23 @@ const READ_SLOTS: &str = "
 SELECT slot_name FROM pg_replication_slots LEFT JOIN pg_stat_replication_slots USING (slot_name)
 WHERE database = current_database() AND plugin = 'pgoutput' AND NOT temporary AND (active OR total_txns > 0)";
 
-/// Reads the origin of an existing table, apart from what only a copy of the slot shows.
+/// Reads the origin of an existing table.
 pub async fn origin(store: RecordStore<'_>, outbox: &OutboxFacts) -> Result<Option<Origin>, Error> {
     let session = store.session;
     // The catalog rows of a table's system columns never change, so they show the transaction that created it.
     let query = format!(
         "SELECT {created_xid} AS created_xid,
-                EXISTS (SELECT FROM ({tree}) AS tree WHERE pg_stat_get_tuples_updated(relid) > 0) AS has_updates,
-                EXISTS ({READ_SLOTS} AND slot_name = $2::text) AS is_own_slot_read,
-                EXISTS ({READ_SLOTS} AND slot_name <> $2::text) AS is_other_slot_read
+                EXISTS (SELECT FROM ({tree}) AS tree WHERE pg_stat_get_tuples_updated(relid) > 0) AS has_updates
          FROM pg_attribute AS created WHERE attrelid = $1::oid AND attnum = -1",
         created_xid = xid::widened("created.xmin"),
         tree = partition_tree("$1::oid"),
     );
-    let Some(row) = session.query(&query, &[&outbox.relation, &store.slot.as_str()]).await?.pop() else {
+    let Some(row) = session.query(&query, &[&outbox.relation]).await?.pop() else {
         return Ok(None);
     };
     let mut origin = Origin {
         created_xid: field(&row, "created_xid")?,
         has_updates: field(&row, "has_updates")?,
-        is_own_slot_read: field(&row, "is_own_slot_read")?,
-        is_other_slot_read: field(&row, "is_other_slot_read")?,
         ..Origin::default()
     };
     if !store.outboxes().was_written(&outbox.table).await? {
@@ -55,7 +50,6 @@ pub async fn origin(store: RecordStore<'_>, outbox: &OutboxFacts) -> Result<Opti
         Err(Error::Server { .. }) => true,
         Err(error) => return Err(error),
     };
-    origin.has_had_relay = has_had_relay(session, &outbox.table, origin.created_xid).await?;
     Ok(Some(origin))
 }
 
@@ -64,7 +58,8 @@ pub async fn is_slot_read(session: &Session, slot: &SlotName) -> Result<bool, Er
     session.query_value(&format!("SELECT EXISTS ({READ_SLOTS} AND slot_name = $1::text)"), &[&slot.as_str()]).await
 }
 
-async fn oldest_row_xid(session: &Session, table: &TableName) -> Result<Option<i64>, Error> {
+/// Returns the oldest transaction among the first rows in a table's files.
+pub async fn oldest_row_xid(session: &Session, table: &TableName) -> Result<Option<i64>, Error> {
     let query = format!(
         "SET LOCAL row_security = off;
          SELECT min(writer) AS oldest FROM (SELECT {} AS writer FROM {} AS o LIMIT {FIRST_ROWS}) AS first",
@@ -73,19 +68,4 @@ async fn oldest_row_xid(session: &Session, table: &TableName) -> Result<Option<i
     );
     let row = session.text_row(&query).await?;
     row.named("oldest")?.map(|_| row.parse("oldest")).transpose()
-}
-
-/// A relay stores its profile when it starts, and `walpost remove` deletes that, but stays in the history.
-async fn has_had_relay(session: &Session, table: &TableName, created_xid: i64) -> Result<bool, Error> {
-    let has_started = "SELECT EXISTS (SELECT FROM walpost.publisher WHERE jsonb_exists(profile -> 'filters', $1))";
-    if RelayTable::Publisher.is_usable(session).await?
-        && session.query_value(has_started, &[&table.to_string()]).await?
-    {
-        return Ok(true);
-    }
-    let was_removed = format!(
-        "SELECT EXISTS (SELECT FROM walpost.history AS o WHERE operation = 'remove' AND {} > $1)",
-        xid::of_row()
-    );
-    Ok(RelayTable::History.is_usable(session).await? && session.query_value(&was_removed, &[&created_xid]).await?)
 }

@@ -1,6 +1,5 @@
 //! Applies the plan of WAL mode.
 
-use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;
 
 use super::step::Execution;
@@ -8,56 +7,16 @@ use super::{Plan, WalSource};
 use crate::admin::inspect;
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
-use crate::client::long_reads;
 use crate::client::sql::Session;
 use crate::wal::slot;
 
-/// The rows that an outbox contained before the slot was created.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unpublished {
-    /// The outbox.
-    pub table: TableName,
-    /// The number of rows, or `None` if the role cannot read the table.
-    pub rows: Option<i64>,
-}
-
-/// The result of applying a plan.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Applied {
-    /// The current state of the slot.
-    pub slot: SlotState,
-    /// The rows that were committed before the new slot and will not be published. Empty if the slot already existed.
-    pub unpublished: Vec<Unpublished>,
-}
-
-impl std::fmt::Display for Unpublished {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.rows {
-            Some(1) => {
-                write!(f, "[rows_before_slot] 1 row in {} is older than the slot and will not be published", self.table)
-            }
-            Some(rows) => write!(
-                f,
-                "[rows_before_slot] {rows} rows in {} are older than the slot and will not be published",
-                self.table
-            ),
-            None => write!(
-                f,
-                "[rows_before_slot] any rows in {} that are older than the slot will not be published (counting \
-                 them needs SELECT on the table)",
-                self.table
-            ),
-        }
-    }
-}
-
-/// Applies a plan that has no errors and no missing privileges.
+/// Applies a plan that has no errors and no missing privileges, and returns the state of the slot.
 ///
 /// # Errors
 /// The server rejected a statement. The tables and publications are then either unchanged, or complete with only the
 /// slot missing. In both cases `init` can be run again. SQLSTATE 55P03 means that a transaction is still writing to one
 /// of the [`Plan::added_tables`]: retry when it has ended.
-pub async fn apply(session: &mut Session, plan: &Plan, source: &WalSource) -> Result<Applied, Error> {
+pub async fn apply(session: &mut Session, plan: &Plan, source: &WalSource) -> Result<SlotState, Error> {
     let shared = plan.steps.iter().filter(|step| step.execution == Execution::Shared);
     let statements: Vec<&str> = shared.map(|step| step.sql.as_str()).collect();
     let slot = plan.steps.iter().find(|step| step.execution == Execution::Slot);
@@ -86,28 +45,18 @@ pub async fn apply_without_slot(session: &mut Session, plan: &Plan) -> Result<()
 }
 
 /// Runs `statements` in one transaction, and then the statement that creates the slot.
-pub(super) async fn run(
+async fn run(
     session: &mut Session,
     statements: &[&str],
     slot_sql: Option<&str>,
     source: &WalSource,
-) -> Result<Applied, Error> {
+) -> Result<SlotState, Error> {
     session.transact(statements.iter().map(|sql| (*sql, None))).await?;
-    let mut unpublished = Vec::new();
     if let Some(sql) = slot_sql {
-        long_reads::mark(session).await?;
-        for table in &source.outboxes {
-            let rows = inspect::count_rows(session, table).await.ok();
-            if rows != Some(0) {
-                unpublished.push(Unpublished { table: table.clone(), rows });
-            }
-        }
-        long_reads::unmark(session).await?;
         slot::create(session, sql).await?;
     }
     let slot = inspect::slot_state(session, &source.slot).await?;
-    let slot = slot.ok_or_else(|| Error::Unexpected { what: "the newly created slot", value: "absent".to_owned() })?;
-    Ok(Applied { slot, unpublished })
+    slot.ok_or_else(|| Error::Unexpected { what: "the newly created slot", value: "absent".to_owned() })
 }
 
 #[cfg(test)]

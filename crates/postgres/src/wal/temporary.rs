@@ -1,9 +1,8 @@
 //! Reads the WAL through a temporary slot, which disturbs no relay and disappears with its session.
 
 #[doc(hidden)]
-pub mod first_rows;
-#[doc(hidden)]
 pub mod follower;
+pub mod older_rows;
 #[doc(hidden)]
 pub mod scan;
 #[doc(hidden)]

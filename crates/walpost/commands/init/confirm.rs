@@ -9,7 +9,7 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::history::Audit;
-use crate::operations::reconfiguring::confirmation::{self, Review};
+use crate::operations::reconfiguring::confirmation;
 use crate::operations::reconfiguring::destination;
 use crate::operations::reconfiguring::partitions::{self, Added};
 use crate::operations::setting_up::setup::refuse_foreign_code;
@@ -33,7 +33,7 @@ pub(crate) async fn confirm(settings: Settings, names: &[String]) -> Outcome {
         Audit::new(&settings, None, &[]).begin(OPERATION, name).await.finish(0).await;
         output::report(Hint::new("confirmed: ").append(confirmed));
     }
-    let remaining = Review::of(&sql, &settings).await?.unconfirmed;
+    let remaining = confirmation::review(&sql, &settings).await?.unconfirmed;
     if remaining.is_empty() {
         return Ok(Exit::Success);
     }
@@ -43,7 +43,7 @@ pub(crate) async fn confirm(settings: Settings, names: &[String]) -> Outcome {
 /// Confirms the configured destination for `--confirm-sink-change`, and nothing else.
 pub(crate) async fn confirm_sink(settings: &Settings) -> Result<(), CommandError> {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    if let Some(confirmed) = destination::confirm(&sql, settings).await? {
+    if let Some(confirmed) = confirmation::confirm_destination(&sql, settings).await? {
         Audit::new(settings, None, &[]).begin(OPERATION, &settings.sink_place()).await.finish(0).await;
         tracing::info!(code = "sink_recorded", "{confirmed}");
     }
@@ -53,9 +53,9 @@ pub(crate) async fn confirm_sink(settings: &Settings) -> Result<(), CommandError
 /// Returns what was confirmed, unless the configuration has no such change.
 async fn confirm_setting(sql: &sql::Session, settings: &Settings, name: &str) -> Result<Option<Hint>, CommandError> {
     if destination::name_of_change(sql, settings).await?.as_deref() == Some(name) {
-        return Ok(destination::confirm(sql, settings).await?);
+        return Ok(confirmation::confirm_destination(sql, settings).await?);
     }
-    let unconfirmed = Review::of(sql, settings).await?.unconfirmed;
+    let unconfirmed = confirmation::review(sql, settings).await?.unconfirmed;
     if let Some(change) = unconfirmed.iter().find(|change| change.name == name) {
         confirmation::store(sql, settings, change).await?;
         return Ok(Some(Hint::new(&change.finding.message)));

@@ -23,6 +23,9 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
     if extras.is_partitioned {
         require_wal(polled.settings, "--partitioned")?;
     }
+    if extras.older_rows.is_some() {
+        require_wal(polled.settings, "--older-rows")?;
+    }
     // Building an index can take hours.
     let sql = polled.settings.connect(sql::BULK_TIMEOUT).await?;
     let inspected = polled.inspect(&sql, Caller::Operator, extras).await?;

@@ -18,6 +18,8 @@ use crate::operations::history::Audit;
 use crate::operations::recovering::continuity;
 use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
 use crate::operations::recovering::lost_slot::{impossible, unfinished};
+use crate::operations::setting_up::older_rows;
+use crate::operations::setting_up::wanted::Choice;
 use crate::output;
 
 /// Sets the checkpoint to the slot's confirmed position.
@@ -95,6 +97,7 @@ pub(super) async fn recreate(
         );
         return Ok(Exit::Success);
     }
+    let was_undecided = Box::pin(older_rows::finding(&diagnosis.sql, &diagnosis.configured)).await?.is_some();
     let gaps = record_unreadable_backlog(diagnosis).await?;
     continuity::apply(&diagnosis.sql, &diagnosis.configured, Occasion::NewSlot).await?;
     diagnosis.begin_repair(true).await?;
@@ -115,6 +118,10 @@ pub(super) async fn recreate(
             adopted.relay,
             adopted.position
         );
+    }
+    // Accepting the gap decides about the rows that only the new slot lacks.
+    if !was_undecided {
+        Box::pin(older_rows::decide(&diagnosis.sql, &diagnosis.configured, Choice::Leave)).await?;
     }
     entry.finish(0).await;
     for gap in &gaps {

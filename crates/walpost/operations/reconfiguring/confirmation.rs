@@ -1,7 +1,4 @@
 //! Finds the changes of a relay's settings that only the operator can allow, and stores the confirmations.
-//!
-//! Each change has a name that depends on what changes, such as `sink-3fa2c1d0`. A command that stays in a script
-//! therefore confirms no later change.
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
@@ -11,7 +8,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::destination::{note, store_note};
 
-use super::profile::digest;
+use super::change::{Change, Review};
 use super::publisher::source;
 use super::{destination, partitions, switch};
 use crate::config::Settings;
@@ -22,60 +19,23 @@ use crate::operations::setting_up::support;
 /// The note with the names of the confirmed changes that no start has made yet. It is part of a stored format.
 const CONFIRMED: &str = "confirmed_1";
 
-/// How many hex digits of its hash a change's name has.
-const NAME_DIGITS: usize = 8;
-
-/// A change that needs a confirmation.
-#[derive(Debug)]
-pub(crate) struct Change {
-    pub(crate) name: String,
-    /// The refusal, whose hint ends with the command that confirms the change.
-    pub(crate) finding: Finding,
-}
-
-impl Change {
-    /// `purpose` says what the confirmation does, as in "to abandon them".
-    pub(super) fn new(name: String, finding: Finding, purpose: &str) -> Self {
-        let command = Hint::new(format!("{purpose}, run: ")).walpost(format!("init --confirm {name}"));
-        Self { finding: finding.also(command), name }
-    }
-}
-
-/// Returns the name of a change. `identity` is a text that differs for any other change of this kind.
-pub(super) fn name(kind: &str, identity: &str) -> String {
-    format!("{kind}-{:.NAME_DIGITS$}", digest(identity))
-}
-
-/// How a configuration differs from the one with which the relay last published.
-#[derive(Debug, Default)]
-pub(crate) struct Review {
-    pub(crate) unconfirmed: Vec<Change>,
-    pub(super) warnings: Vec<Finding>,
-}
-
-impl Review {
-    pub(crate) async fn of(sql: &sql::Session, settings: &Settings) -> Result<Self, PostgresError> {
-        // Read them first, because another instance removes them after it has made the changes.
-        let confirmed = confirmed(sql, settings).await?;
-        let previous = destination::previous(sql, settings).await?;
-        let mut review =
-            switch::review(sql, settings, destination::has_left_kafka(settings, previous.as_ref())).await?;
-        review.unconfirmed.extend(destination::change(sql, settings, previous.as_ref()).await?);
-        review.unconfirmed.extend(partitions::change_of_setting(sql, settings).await?);
-        review.unconfirmed.retain(|change| !confirmed.contains(&change.name));
-        Ok(review)
-    }
-
-    /// Returns an error for each unconfirmed change, and the warnings.
-    pub(crate) fn findings(self) -> Vec<Finding> {
-        self.unconfirmed.into_iter().map(|change| change.finding).chain(self.warnings).collect()
-    }
+/// Compares the configuration with the one with which the relay last published.
+pub(crate) async fn review(sql: &sql::Session, settings: &Settings) -> Result<Review, PostgresError> {
+    // Read them first, because another instance removes them after it has made the changes.
+    let confirmed = confirmed(sql, settings).await?;
+    let previous = destination::previous(sql, settings).await?;
+    let has_left_kafka = destination::has_left_kafka(settings, previous.as_ref());
+    let mut review = Box::pin(switch::review(sql, settings, has_left_kafka)).await?;
+    review.unconfirmed.extend(destination::change(sql, settings, previous.as_ref()).await?);
+    review.unconfirmed.extend(partitions::change_of_setting(sql, settings).await?);
+    review.unconfirmed.retain(|change| !confirmed.contains(&change.name));
+    Ok(review)
 }
 
 /// Returns the error for a change that keeps this process from publishing.
 pub(crate) async fn refusal(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
     destination::identify(settings).await;
-    Ok(Review::of(sql, settings).await?.unconfirmed.into_iter().next().map(|change| change.finding))
+    Ok(review(sql, settings).await?.unconfirmed.into_iter().next().map(|change| change.finding))
 }
 
 /// Fails if the configuration abandons open dead letters in Kafka, and the operator has not confirmed that.
@@ -102,7 +62,7 @@ pub(crate) async fn adopt(
     if let Err(change) = destination::adopt(sql, settings).await? {
         return Ok(Err(change.finding));
     }
-    for warning in switch::review(sql, settings, false).await?.warnings {
+    for warning in Box::pin(switch::review(sql, settings, false)).await?.warnings {
         log_finding!(&warning);
         lasting::show_setting(warning, Lifetime::HOUR);
     }
@@ -114,6 +74,13 @@ pub(crate) async fn adopt(
         store_note::<Vec<String>>(sql, &source(settings), CONFIRMED, None).await?;
     }
     Ok(Ok(()))
+}
+
+/// Confirms the configured destination. Returns a line that says what has changed, if anything has.
+pub(crate) async fn confirm_destination(sql: &sql::Session, settings: &Settings) -> Result<Option<Hint>, SetupError> {
+    // Afterwards, the previous configuration could no longer replay them.
+    ensure_no_abandoned_dead_letters(sql, settings).await?;
+    Ok(destination::confirm(sql, settings).await?)
 }
 
 /// Stores a confirmation, which lasts until the next start.

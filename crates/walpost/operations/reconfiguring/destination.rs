@@ -14,13 +14,12 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::destination::{self, Destination};
 
-use super::confirmation::{self, Change};
+use super::change::{self, Change};
 use super::profile::{Profile, digest};
 use super::publisher::source;
 use super::{partitions, switch};
 use crate::config::Settings;
 use crate::config::settings::{Backfill, Sink};
-use crate::operations::error::SetupError;
 use crate::operations::recovering::{backfill, continuity};
 use crate::operations::rows::coverage;
 
@@ -75,7 +74,7 @@ fn describe(destination: &Destination, other: &Destination) -> String {
 /// The name omits the new cluster's ID, because the operator may have no login to Kafka.
 fn name(previous: &Destination, current: &Destination) -> String {
     let identity = serde_json::json!([previous.place, previous.path, previous.cluster, current.place, current.path]);
-    confirmation::name("sink", &identity.to_string())
+    change::name("sink", &identity.to_string())
 }
 
 /// Returns the name of the change to the configured destination, even if this process cannot see a difference.
@@ -84,9 +83,7 @@ pub(crate) async fn name_of_change(sql: &sql::Session, settings: &Settings) -> R
 }
 
 /// Records the configured destination, whatever the previous one was. Returns a line that says what has changed.
-pub(crate) async fn confirm(sql: &sql::Session, settings: &Settings) -> Result<Option<Hint>, SetupError> {
-    // Afterwards, the previous configuration could no longer replay them.
-    confirmation::ensure_no_abandoned_dead_letters(sql, settings).await?;
+pub(super) async fn confirm(sql: &sql::Session, settings: &Settings) -> Result<Option<Hint>, PostgresError> {
     identify(settings).await;
     let current = current(settings);
     let previous = previous(sql, settings).await?;

@@ -13,7 +13,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::publisher::{observed as observed_by, replace_count};
 
-use super::confirmation::{self, Change};
+use super::change::{self, Change};
 use super::observed;
 use super::publisher::{previous, source};
 use crate::config::Settings;
@@ -93,7 +93,7 @@ pub(super) async fn change_of_setting(
     let subject = format!("sink.{}.partitions", settings.sink_type());
     let hint = format!("set it to {before} again, or stop the relay and let the consumers catch up");
     let finding = Finding::error(codes::TOPIC_PARTITIONS_CHANGED, subject, message, hint);
-    let name = confirmation::name("partitions", &format!("{before} {now}"));
+    let name = change::name("partitions", &format!("{before} {now}"));
     Ok(Some(Change::new(name, finding, "then, to move the keys")))
 }
 

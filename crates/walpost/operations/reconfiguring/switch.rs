@@ -17,7 +17,7 @@ use walpost_postgres::own_records::publisher::{self, Publisher};
 use walpost_postgres::poll::{PolledTable, join};
 use walpost_postgres::retention::other_relays;
 
-use super::confirmation::{self, Change, Review};
+use super::change::{self, Change, Review};
 use super::profile::Profile;
 use super::publisher::{current, previous, readable_topic, source};
 use crate::backends::dlq::drop_owner;
@@ -87,6 +87,20 @@ pub(super) async fn running_profiles(sql: &sql::Session, settings: &Settings) ->
     }
 }
 
+/// Returns whether a relay in WAL mode takes this outbox over from a poller. The switch has its own refusal, if that has
+/// left unsent rows.
+pub(crate) async fn follows_poller(
+    sql: &sql::Session,
+    settings: &Settings,
+    outbox: &Outbox,
+) -> Result<bool, PostgresError> {
+    let Some(table) = polled_table(sql, settings, outbox).await? else { return Ok(false) };
+    match previous(sql, settings).await? {
+        Some(previous) => Ok(previous.slot().is_none()),
+        None => Ok(table.was_polled(sql).await? && !other_relays::has_live_pollers(sql, &outbox.table).await?),
+    }
+}
+
 /// Records the number of open dead letters in Kafka, because a relay with another sink cannot read it there.
 pub(crate) async fn record_dead_letters(
     sql: &sql::Session,
@@ -134,7 +148,7 @@ pub(super) async fn abandoned_topic(
     );
     let hint = "replay or drop them with the previous configuration";
     let finding = Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "dead_letter", message, hint);
-    Ok(Some(Change::new(confirmation::name("dead-letters", &left), finding, "to abandon them")))
+    Ok(Some(Change::new(change::name("dead-letters", &left), finding, "to abandon them")))
 }
 
 /// Returns whether an earlier release kept other relays from pruning, as it does for open dead letters in Kafka.
@@ -213,7 +227,7 @@ async fn left_by_poll_mode(
 fn change_of_mode(cause: &str, identity: &str) -> Change {
     let hint = "follow the steps in `walpost man --read polling#switching-modes`";
     let finding = Finding::error(codes::MODE_CHANGE_UNCONFIRMED, "source.mode", cause, hint);
-    Change::new(confirmation::name("mode", identity), finding, "to switch without them")
+    Change::new(change::name("mode", identity), finding, "to switch without them")
 }
 
 async fn is_first_poll(

@@ -1,6 +1,7 @@
-//! Checks the configured backfills, and finds the next one to run.
+//! Checks the backfills that the file or `init --older-rows send` asks for, and finds the next one to run.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::failure::chain;
@@ -16,7 +17,9 @@ use walpost_postgres::client::error::Class;
 use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::long_reads::{mark, unmark};
 use walpost_postgres::client::sql;
-use walpost_postgres::snapshot::Cursor;
+use walpost_postgres::own_records::destination::{note, store_note};
+use walpost_postgres::own_records::publisher::slot_source;
+use walpost_postgres::snapshot::{Cursor, Selection};
 use walpost_postgres::{Error as PostgresError, backfill, snapshot};
 
 use crate::config::Settings;
@@ -25,6 +28,54 @@ use crate::operations::history;
 use crate::operations::long_reads;
 use crate::operations::rows::coverage;
 use crate::operations::rows::tables::Readable;
+
+/// The note with the [`Requests`]. The name is part of a stored format.
+const REQUESTS: &str = "backfills_1";
+
+/// The column that orders each backfill that an operator has asked for without the file, by the table's name.
+pub(crate) type Requests = BTreeMap<String, String>;
+
+pub(crate) async fn requests(sql: &sql::Session, settings: &Settings) -> Result<Requests, PostgresError> {
+    Ok(note(sql, &slot_source(settings.slot()), REQUESTS).await?.unwrap_or_default())
+}
+
+/// Returns `false` if the role cannot store them.
+pub(crate) async fn store_requests(
+    sql: &sql::Session,
+    settings: &Settings,
+    requests: &Requests,
+) -> Result<bool, PostgresError> {
+    store_note(sql, &slot_source(settings.slot()), REQUESTS, Some(requests)).await
+}
+
+/// Forgets the request for a finished backfill, which a renamed relay would otherwise repeat.
+pub(crate) async fn forget_request(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+) -> Result<(), PostgresError> {
+    let mut requests = requests(sql, settings).await?;
+    if requests.remove(&table.to_string()).is_some() {
+        store_requests(sql, settings, &requests).await?;
+    }
+    Ok(())
+}
+
+/// Returns the configured backfills and the requested ones.
+async fn wanted(sql: &sql::Session, settings: &Settings) -> Result<Vec<Backfill>, PostgresError> {
+    let mut wanted: Vec<Backfill> = settings.backfills().into_iter().cloned().collect();
+    if settings.is_polling() {
+        return Ok(wanted);
+    }
+    let requests = requests(sql, settings).await?;
+    for outbox in settings.outboxes().iter().filter(|outbox| !is_configured(settings, &outbox.table)) {
+        if let Some(column) = requests.get(&outbox.table.to_string()) {
+            wanted
+                .push(Backfill { table: outbox.table.clone(), selection: Selection::new(vec![column.clone()], None) });
+        }
+    }
+    Ok(wanted)
+}
 
 /// The next step for a table whose existing rows would not be published.
 pub(crate) fn suggestion() -> Hint {
@@ -44,13 +95,14 @@ pub(crate) struct Pending {
 
 /// Returns whether [`pending`] may find a backfill, without reading any outbox.
 pub(crate) async fn may_be_pending(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
-    if settings.backfills().is_empty() {
+    let wanted = wanted(sql, settings).await?;
+    if wanted.is_empty() {
         return Ok(false);
     }
     if inspect::may_write(sql, "backfill").await? != Some(true) {
         return Ok(true);
     }
-    for backfill in settings.backfills() {
+    for backfill in &wanted {
         let stored = backfill::load(sql, settings.name(), &backfill.table).await?;
         if stored.is_none_or(|stored| !stored.is_finished) {
             return Ok(true);
@@ -66,7 +118,8 @@ pub(crate) async fn pending(
     settings: &Settings,
     will_create: bool,
 ) -> Result<Vec<Result<Pending, Finding>>, PostgresError> {
-    if settings.backfills().is_empty() {
+    let wanted = wanted(sql, settings).await?;
+    if wanted.is_empty() {
         return Ok(Vec::new());
     }
     let may_write = inspect::may_write(sql, "backfill").await?;
@@ -76,7 +129,7 @@ pub(crate) async fn pending(
         return Ok(vec![Err(Finding::error(codes::BACKFILL_TABLE_MISSING, "walpost.backfill", message, remedy))]);
     }
     let mut found = Vec::new();
-    for (backfill, outbox) in settings.backfills().into_iter().filter_map(|backfill| {
+    for (backfill, outbox) in wanted.iter().filter_map(|backfill| {
         Some((backfill, settings.outboxes().iter().find(|outbox| outbox.table == backfill.table)?))
     }) {
         let stored = match may_write {
@@ -190,7 +243,7 @@ pub(crate) async fn changed_conditions(sql: &sql::Session, settings: &Settings) 
 
 /// Returns whether a backfill has started and not finished.
 pub(crate) async fn is_under_way(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
-    for Backfill { table, .. } in settings.backfills() {
+    for Backfill { table, .. } in &wanted(sql, settings).await? {
         if backfill::load(sql, settings.name(), table).await?.is_some_and(|stored| !stored.is_finished) {
             return Ok(true);
         }
@@ -205,7 +258,7 @@ pub(crate) async fn progress(sql: &sql::Session, settings: &Settings) -> Result<
     }
     let mut rows = 0;
     if inspect::may_write(sql, "backfill").await? == Some(true) {
-        for Backfill { table, .. } in settings.backfills() {
+        for Backfill { table, .. } in &wanted(sql, settings).await? {
             rows += backfill::load(sql, settings.name(), table).await?.map_or(0, |stored| stored.rows);
         }
     }
@@ -216,23 +269,6 @@ pub(crate) async fn progress(sql: &sql::Session, settings: &Settings) -> Result<
 pub(crate) fn restart_statement(settings: &Settings, table: &TableName) -> String {
     let [relay, schema, table] = [settings.name(), table.schema.as_str(), table.table.as_str()].map(quote_literal);
     format!("DELETE FROM walpost.backfill WHERE (relay, outbox_schema, outbox_table) = ({relay}, {schema}, {table})")
-}
-
-/// Suggests a backfill for each outbox that has rows and no backfill, unless `is_wanted` rules it out. Call it only if
-/// the relay has not published yet.
-pub(crate) async fn suggestions(
-    sql: &sql::Session,
-    settings: &Settings,
-    is_wanted: impl Fn(&TableName) -> bool,
-) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
-        if !is_configured(settings, table) && is_wanted(table) && inspect::has_rows(sql, table).await.unwrap_or(false) {
-            let message = "the table has rows, and any that are older than the slot are not published";
-            findings.push(Finding::note(codes::ROWS_BEFORE_SLOT, format!("outbox {table}"), message, suggestion()));
-        }
-    }
-    findings
 }
 
 /// Gives a renamed table the progress of its backfill, which would otherwise start again. Only the stored entries have

@@ -12,11 +12,10 @@ pub(crate) mod report;
 pub(crate) use progress::{claim, take_over};
 use walpost_core::continuity::{CatalogFacts, Entries, Occasion, OpenGap, Plan, Write, plan};
 use walpost_core::problem::finding::Finding;
-use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
-use walpost_postgres::continuity::{Applied, RecordStore, Stored, stored_periods};
+use walpost_postgres::continuity::{Applied, RecordStore, Stored};
 use walpost_postgres::retention::attachments::Attachments;
 
 use crate::config::Settings;
@@ -139,21 +138,6 @@ pub(crate) async fn foresee_adoption(sql: &sql::Session, settings: &Settings) ->
     let is_watched = is_watched(sql, settings).await?;
     let planned = Continuity::new(sql, settings).preview(Occasion::Inspection { is_watched }).await?;
     Ok(report::adoptions(&planned.plan.notices, is_watched))
-}
-
-/// Returns the outboxes that were empty when the relay began to follow them, or are as old as their membership. Any row
-/// of theirs that is older than the slot is a gap.
-pub(crate) async fn without_adopted_rows(
-    sql: &sql::Session,
-    settings: &Settings,
-) -> Result<Vec<TableName>, PostgresError> {
-    let continuity = Continuity::new(sql, settings);
-    let periods = stored_periods(sql, settings.name()).await?.unwrap_or_default();
-    let mut tables = Vec::from_iter(periods.into_iter().filter(|period| !period.had_rows).map(|period| period.table));
-    if settings.outboxes().iter().any(|outbox| !tables.contains(&outbox.table)) {
-        tables.extend(Box::pin(continuity.tables_as_old_as_membership()).await?);
-    }
-    Ok(tables)
 }
 
 fn keeps_changing() -> PostgresError {

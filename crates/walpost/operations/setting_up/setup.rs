@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use walpost_core::codes;
-use walpost_core::continuity::{Change, Occasion, PlanNotice};
+use walpost_core::continuity::{Change, Occasion};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::port::Checkpoints;
@@ -19,14 +19,14 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup;
-use walpost_core::wal::startup::StartState;
+use walpost_core::wal::startup::{SlotState, StartState};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::{failover, inspect, patroni};
 use walpost_postgres::checkpoint::at_slot;
 use walpost_postgres::client::sql;
 use walpost_postgres::objects::RelayTable;
 use walpost_postgres::set_up::access::foreign_code;
-use walpost_postgres::set_up::{self, Applied, Caller, Facts, Plan, Source, Wanted};
+use walpost_postgres::set_up::{self, Caller, Facts, Plan, Source, Wanted};
 
 use crate::backends::checkpoint::{AnyStore, Error as CheckpointError, SETTLE_LIMIT};
 use crate::backends::dlq::AnyDlq;
@@ -43,7 +43,7 @@ use crate::operations::rows::coverage;
 use crate::operations::rows::lineage::Lineage;
 use crate::operations::rows::{discarded, origin};
 use crate::operations::setting_up::wanted::{self, Extras};
-use crate::operations::setting_up::{patterns, support};
+use crate::operations::setting_up::{older_rows, patterns, support};
 use crate::telemetry::events;
 
 /// The timeout for each statement, except the one that creates the slot.
@@ -79,9 +79,6 @@ pub(crate) async fn create_prepared(settings: &Settings, mut preparation: Prepar
     for warning in &prepared.warnings {
         log_finding!(warning);
     }
-    for warning in prepared.older_rows(settings) {
-        events::warning_text(&warning.to_string());
-    }
     for warning in preparation.warnings(settings).await {
         events::warning_text(&warning.to_string());
     }
@@ -114,24 +111,10 @@ impl Newness {
 
 /// What an applied plan has left to report.
 pub(crate) struct Prepared {
-    applied: Applied,
     /// The position of the first checkpoint, if the setup has written it.
     pub(crate) first_position: Option<Lsn>,
     /// The warnings about events that the stream will not have.
     pub(crate) warnings: Vec<Finding>,
-}
-
-impl Prepared {
-    /// Reports the rows that are older than a new slot, unless they are a gap, or a backfill will publish them.
-    pub(crate) fn older_rows(&self, settings: &Settings) -> Vec<Hint> {
-        let mut hints = Vec::new();
-        for rows in &self.applied.unpublished {
-            if !backfill::is_configured(settings, &rows.table) {
-                hints.push(Hint::new(rows.to_string()).also(backfill::suggestion()));
-            }
-        }
-        hints
-    }
 }
 
 /// Returns whether `state` prevents a start and setup cannot fix it. A busy slot does not count, because a running
@@ -364,7 +347,7 @@ impl Preparation {
     }
 
     /// Runs the plan's statements, and retries while transactions are writing to tables that it publishes.
-    async fn apply_statements(&mut self, settings: &Settings) -> Result<Applied, SetupError> {
+    async fn apply_statements(&mut self, settings: &Settings) -> Result<SlotState, SetupError> {
         let source =
             self.wanted.wal().ok_or(PostgresError::Unexpected { what: "the mode", value: "poll".to_owned() })?;
         let deadline = Instant::now() + writers::LIMIT;
@@ -444,12 +427,15 @@ impl Preparation {
         let lost_records = self.lost_records(settings).await?;
         self.write_placeholder_checkpoint(settings).await?;
         let before_slot = origin::sample(&self.sql, settings).await?;
-        let applied = self.apply_statements(settings).await?;
+        if self.plan.creates_slot() && !self.has_checkpoint() {
+            older_rows::begin(&self.sql, settings).await?;
+        }
+        let slot = self.apply_statements(settings).await?;
         if self.wanted.caller == Caller::Operator {
             // The statements have waited for open transactions, which may have added a trigger.
             refuse_foreign_code(&self.sql, settings).await?;
         }
-        let mut prepared = Prepared { applied, first_position: None, warnings: Vec::new() };
+        let mut prepared = Prepared { first_position: None, warnings: Vec::new() };
         let is_new_slot = self.plan.creates_slot();
         destination::set_up(&self.sql, settings, is_new_slot).await?;
         if self.plan.enables_failover() {
@@ -465,13 +451,7 @@ impl Preparation {
             discarded::record_earlier_drops(&self.sql, settings).await?;
         }
         if is_new_slot && !self.has_checkpoint() {
-            let notices = continuity::apply(&self.sql, settings, Occasion::NewSlot).await?.plan.notices;
-            for notice in &notices {
-                if let PlanNotice::Adopted { table, .. } = notice {
-                    prepared.applied.unpublished.retain(|rows| rows.table != *table);
-                }
-            }
-            prepared.warnings = report::adoptions(&notices, false);
+            continuity::apply(&self.sql, settings, Occasion::NewSlot).await?;
         }
         if let Some(lost_records) = lost_records {
             prepared.warnings.extend(lost_records.report(&self.sql, settings).await?);
@@ -485,7 +465,7 @@ impl Preparation {
             }
             return Ok(prepared);
         }
-        let first = at_slot(&server, &prepared.applied.slot, &factory::wanted(settings))?;
+        let first = at_slot(&server, &slot, &factory::wanted(settings))?;
         if is_idle {
             self.record_setup(settings, first.position, true).await?;
         }

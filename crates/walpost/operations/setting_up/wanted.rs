@@ -12,6 +12,13 @@ use crate::config::Settings;
 use crate::config::settings::Store;
 use crate::exit::CommandError;
 
+/// What the operator wants for the rows from before the slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Choice {
+    Send,
+    Leave,
+}
+
 /// What an operator may ask `init` and `config sql` for.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
@@ -21,6 +28,7 @@ pub(crate) struct Extras {
     pub(crate) with_coverage: bool,
     pub(crate) with_enqueue: bool,
     pub(crate) grant_to: Option<String>,
+    pub(crate) older_rows: Option<Choice>,
 }
 
 impl Extras {
@@ -103,7 +111,8 @@ fn wal_tables(settings: &Settings, extras: &Extras) -> Vec<(RelayTable, Need)> {
     } else {
         Need::IfPresent
     };
-    let backfill = if settings.backfills().is_empty() { Need::IfPresent } else { Need::Required };
+    let has_backfill = !settings.backfills().is_empty() || extras.older_rows == Some(Choice::Send);
+    let backfill = if has_backfill { Need::Required } else { Need::IfPresent };
     tables.extend([(RelayTable::Backfill, backfill), (RelayTable::Coverage, coverage)]);
     tables
 }

@@ -53,7 +53,7 @@ use crate::config::settings::Backfill;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
-use crate::operations::recovering::backfill::{Pending, restart_statement};
+use crate::operations::recovering::backfill::{Pending, forget_request, restart_statement};
 use crate::operations::recovering::continuity;
 use crate::operations::recovering::continuity::closing::Closing;
 use crate::operations::rows::discarded;
@@ -205,7 +205,7 @@ impl Supervisor {
             (AttemptEnd::Session { cause: Cause::Stopped, unfinished, .. }, _)
                 if is_complete && unfinished.is_empty() =>
             {
-                let finished = finish(&progress, &self.settings, &pending.backfill.table).await;
+                let finished = finish(&progress, &self.settings, &pending.backfill).await;
                 stream.finish().await;
                 finished.unwrap_or_else(AttemptEnd::Postgres)
             }
@@ -241,13 +241,13 @@ async fn without_discarded(sql: &sql::Session, settings: &Settings, pending: &Pe
 }
 
 /// Marks the backfill as finished.
-async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> Result<AttemptEnd, PostgresError> {
+async fn finish(progress: &Progress, settings: &Settings, backfill: &Backfill) -> Result<AttemptEnd, PostgresError> {
     let Progress { sql, claim, cursors, started_at } = progress;
-    let has_condition = |backfill: &Backfill| backfill.table == *table && backfill.selection.condition.is_some();
+    let table = &backfill.table;
     if !claim.is_partial {
         continuity::apply(sql, settings, Occasion::Backfill { table, started_at: *started_at }).await?;
         close_gap(sql, settings, table, *started_at).await?;
-    } else if !settings.backfills().into_iter().any(has_condition) {
+    } else if backfill.selection.condition.is_none() {
         let message =
             "the backfill began with a `where` condition, and has not published the rows that it excluded until then";
         let hint =
@@ -264,9 +264,8 @@ async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> 
     if !claim.save(sql, &cursor, true).await? {
         return Ok(AttemptEnd::CheckpointMoved);
     }
-    if let Some(backfill) = settings.backfills().into_iter().find(|backfill| backfill.table == *table) {
-        Audit::new(settings, None, &[]).add_backfill(backfill, cursor.rows).await;
-    }
+    forget_request(sql, settings, table).await?;
+    Audit::new(settings, None, &[]).add_backfill(backfill, cursor.rows).await;
     tracing::info!(code = "backfill_finished", %table, rows = cursor.rows, "the backfill has finished");
     Ok(AttemptEnd::Backfilled)
 }

@@ -19,7 +19,7 @@ use crate::client::sql::Session;
 use crate::objects::RelayTable;
 use crate::objects::tables::SETTLED_ROWS;
 use crate::set_up::step::{Execution, without_semicolon};
-use crate::set_up::{self, Applied, Caller, Need, Source, WalSource, Wanted, script};
+use crate::set_up::{self, Caller, Need, Source, WalSource, Wanted, script};
 
 /// The objects that a relay needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -284,17 +284,4 @@ pub fn added_tables(settings: &SetupSettings, facts: &Facts) -> Vec<TableName> {
 /// severity error means that `init` must not apply the plan.
 pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Result<Vec<TextFinding>, Error> {
     set_up::review(session, subject, &facts.complete()).await.map(released)
-}
-
-/// Applies a plan. The caller must first report any [`Plan::obstacles`] or [`Plan::lacks`] and stop.
-///
-/// # Errors
-/// The server rejected a statement. The tables and publications are then either unchanged, or complete with only the
-/// slot missing. In both cases `init` can be run again. SQLSTATE 55P03 means that a transaction is still writing to one
-/// of the [`added_tables`]: retry when it has ended.
-pub async fn apply(session: &mut Session, plan: &Plan, settings: &SetupSettings) -> Result<Applied, Error> {
-    let shared = plan.steps.iter().filter(|step| step.kind == StepKind::Schema);
-    let statements: Vec<&str> = shared.map(|step| step.sql.as_str()).collect();
-    let slot = plan.steps.iter().find(|step| step.kind == StepKind::Slot);
-    set_up::apply::run(session, &statements, slot.map(|step| step.sql.as_str()), &settings.source()).await
 }

@@ -231,7 +231,7 @@ impl Round<'_> {
         let config = self.configurations.of_relay("second", &topic);
         let relay = self.relays.len();
         self.relays.push(Deployment::new(&self.options.program, "second", config, &topic)?);
-        let init = self.perform(relay, "init --with-coverage", Manner::Foreground)?;
+        let init = self.perform(relay, "init --with-coverage --older-rows leave", Manner::Foreground)?;
         if !init.is_some_and(|init| init.is_success()) {
             self.relays[relay].kinds.clear();
         }

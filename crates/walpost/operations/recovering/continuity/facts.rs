@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use walpost_core::codes::{self, Code};
 use walpost_core::continuity::{
     Backlog, Bypass, CatalogFacts, Occasion, OutboxFacts, PublicationEntry, Records, needs_backlog, needs_details,
-    needs_first_rows, needs_origin,
+    needs_origin,
 };
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
@@ -18,11 +18,9 @@ use walpost_postgres::continuity::{
 };
 use walpost_postgres::own_records::outbox_records::OutboxRecords;
 use walpost_postgres::retention::attachments::Attachments;
-use walpost_postgres::wal::temporary::first_rows::first_rows;
 
 use super::Continuity;
 use crate::backends::factory;
-use crate::operations::recovering::backfill;
 use crate::operations::rows::{coverage, proof};
 use crate::operations::setting_up::patterns;
 
@@ -82,27 +80,13 @@ impl Continuity<'_> {
         Ok(catalog)
     }
 
-    pub(super) async fn tables_as_old_as_membership(self) -> Result<Vec<TableName>, PostgresError> {
-        let mut outboxes = self.read_outboxes().await?;
-        let entries = Vec::from_iter(outboxes.iter().flat_map(|outbox| &outbox.entries));
-        let mut tables = Vec::new();
-        let Some(backlog) = backlog(self.sql, self.settings.slot(), &entries).await? else { return Ok(tables) };
-        for outbox in outboxes.iter_mut().filter(|outbox| outbox.relation.is_some()) {
-            outbox.origin = origin(self.store(), outbox).await?;
-            if backlog.birth_of(outbox).is_some() {
-                tables.push(outbox.table.clone());
-            }
-        }
-        Ok(tables)
-    }
-
     async fn read_checkpoint(self, records: &mut Records) {
         let checkpoint = factory::readable_checkpoint(self.settings).await;
         records.last_commit = checkpoint.as_ref().and_then(|checkpoint| checkpoint.commit_time);
         records.is_unused = checkpoint.is_some() && records.last_commit.is_none();
     }
 
-    /// Reads how the outboxes without stored entries came to be, and whether the slot has their first rows.
+    /// Reads how the outboxes without stored entries came to be.
     async fn read_origins(self, records: &mut Records, catalog: &mut CatalogFacts) -> Result<(), PostgresError> {
         if catalog.backlog.is_none() {
             return Ok(());
@@ -110,24 +94,10 @@ impl Continuity<'_> {
         let mut may_have_rows = false;
         for outbox in catalog.outboxes.iter_mut().filter(|outbox| needs_origin(records, outbox)) {
             outbox.origin = origin(self.store(), outbox).await?;
-            if let Some(origin) = &mut outbox.origin {
-                origin.has_backfill = backfill::is_configured(self.settings, &outbox.table);
-                may_have_rows |= origin.may_have_had_rows;
-            }
+            may_have_rows |= outbox.origin.is_some_and(|origin| origin.may_have_had_rows);
         }
         if may_have_rows {
             self.read_checkpoint(records).await;
-        }
-        let source = self.settings.source();
-        for index in 0..catalog.outboxes.len() {
-            let outbox = &catalog.outboxes[index];
-            if !needs_first_rows(records, catalog, outbox) {
-                continue;
-            }
-            let found = first_rows(self.sql, source.connection(), source.slot(), source.publications(), outbox).await?;
-            if let Some(origin) = &mut catalog.outboxes[index].origin {
-                origin.first_rows = found;
-            }
         }
         Ok(())
     }

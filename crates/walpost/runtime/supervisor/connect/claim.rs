@@ -12,6 +12,7 @@ use crate::operations::checking::reused_ids;
 use crate::operations::reconfiguring::{added_outboxes, confirmation};
 use crate::operations::recovering::continuity;
 use crate::operations::rows::discarded;
+use crate::operations::setting_up::older_rows;
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::supervisor::continuity::{Checker, report_adoptions};
 use crate::runtime::supervisor::decide::AttemptEnd;
@@ -73,6 +74,7 @@ impl Supervisor {
             report_adoptions(&continuity::apply(sql, &self.settings, Occasion::Takeover).await?);
         }
         confirmation::adopt(sql, &self.configured, self.walsender.pid).await?.map_err(AttemptEnd::Unpublished)?;
+        older_rows::end(sql, &self.settings).await?;
         continuity::claim(sql, &self.settings, server, stored.as_ref()).await?;
         for finding in reused_ids::after_lost_commits(sql, &self.settings, server, stored.as_ref()).await? {
             raise_once(finding, Lifetime::HOUR);

@@ -1,6 +1,5 @@
 //! The second half of step 1: checks the outboxes, and reads which tables the stream will include.
 
-use walpost_core::continuity::Occasion;
 use walpost_core::dlq::deferral::UnlistedTable;
 use walpost_core::problem::lasting::log_finding;
 use walpost_core::table::TableName;
@@ -13,9 +12,9 @@ use crate::backends::factory;
 use crate::operations::checking::schema_check;
 use crate::operations::reconfiguring::orphaned_dlq::LookupError;
 use crate::operations::reconfiguring::{added_outboxes, orphaned_dlq};
-use crate::operations::recovering::continuity::{self, Continuity};
+use crate::operations::recovering::continuity;
 use crate::operations::rows::origin;
-use crate::runtime::supervisor::continuity::report_adoptions;
+use crate::operations::setting_up::older_rows;
 use crate::runtime::supervisor::decide::AttemptEnd;
 use crate::runtime::supervisor::{Supervisor, attachments};
 
@@ -43,24 +42,14 @@ impl Supervisor {
         // Before this relay writes any WAL, so that even the shortest session can pass the sample.
         let sample = origin::sample(sql, &self.settings).await?;
         let coverage = self.check_publications(sql).await?;
-        let has_published = stored.as_ref().is_some_and(|stored| stored.commit_time.is_some());
-        if !has_published && !self.milestones.has_streamed {
-            self.judge_first_rows(sql).await?;
+        if let Some(refusal) = Box::pin(older_rows::refusal(sql, &self.settings)).await? {
+            return Err(AttemptEnd::Unpublished(refusal));
         }
         let horizon = origin::horizon(sql, &self.settings, server, stored.as_ref()).await?;
         let passed = self.watches.passed_attachments();
         let attachments = attachments::at_start(sql, &self.settings, horizon, *position, passed).await?;
         let unlisted = added_outboxes::unlisted(sql, &self.configured).await?;
         Ok(CheckedOutboxes { awaited, sample, coverage, attachments, unlisted })
-    }
-
-    /// Looks for rows from before the slot, unless setup has done that.
-    async fn judge_first_rows(&self, sql: &sql::Session) -> Result<(), AttemptEnd> {
-        let entries = Continuity::new(sql, &self.settings).store().entries().await?.unwrap_or_default();
-        if self.settings.outboxes().iter().any(|outbox| !entries.contains_key(&outbox.table.to_string())) {
-            report_adoptions(&continuity::apply(sql, &self.settings, Occasion::FirstStart).await?);
-        }
-        Ok(())
     }
 
     /// Checks that the publications cover the outboxes.

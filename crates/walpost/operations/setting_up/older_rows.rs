@@ -1,0 +1,305 @@
+//! Keeps a relay from starting while an outbox has rows from before the slot, and nobody has decided about them.
+//!
+//! The stream lacks those rows, so the later events of their keys would arrive without them. walpost does not send them
+//! unasked, because the table may hold the history of another relay, or be a restored copy.
+//!
+//! Setup and the first start compare each table with the slot, and store the answer until the relay has started. A
+//! backfill in the file, an imported file and a switch from poll mode count as decisions.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use walpost_core::codes;
+use walpost_core::connect::postgres_text::Kind;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
+use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::inspect::table::table_shape;
+use walpost_postgres::client::sql;
+use walpost_postgres::continuity::{backlog, is_slot_read, oldest_row_xid};
+use walpost_postgres::own_records::destination::{note, store_note};
+use walpost_postgres::wal::temporary::older_rows::{OlderRows, older_rows};
+
+use super::patterns;
+use super::wanted::Choice;
+use crate::backends::factory;
+use crate::config::Settings;
+use crate::exit::CommandError;
+use crate::operations::error::{SetupError, refuse_errors};
+use crate::operations::history::Audit;
+use crate::operations::reconfiguring::publisher::{previous, source};
+use crate::operations::reconfiguring::{added_outboxes, confirmation, switch};
+use crate::operations::recovering::backfill::{self, Requests};
+use crate::operations::rows::tables;
+
+/// The note with the [`Answers`]. It exists only until the slot's first start. The name is part of a stored format.
+const ANSWERS: &str = "older_rows_1";
+
+/// The column that poll mode adds to number the rows.
+const ORDER_ID: &str = "walpost_id";
+
+/// What is known about a table's rows from before the slot. The names are part of a stored format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Answer {
+    Absent,
+    Undecided,
+    Decided,
+}
+
+/// The answer for each table, by its name.
+type Answers = BTreeMap<String, Answer>;
+
+/// The result of comparing the outboxes with a slot that no relay has read.
+#[derive(Debug, Default)]
+struct Comparison {
+    answers: Answers,
+    has_new_answer: bool,
+    /// The tables that need a decision.
+    undecided: Vec<TableName>,
+    /// Whether any of those is known to have an older row. The others could not be compared.
+    is_certain: bool,
+}
+
+/// Discards what was known about an earlier slot of this name. Call it before the slot is created.
+pub(super) async fn begin(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    store_note(sql, &source(settings), ANSWERS, Some(&Answers::new())).await?;
+    backfill::store_requests(sql, settings, &Requests::new()).await.map(drop)
+}
+
+/// Ends the question, because the relay has taken the slot.
+pub(crate) async fn end(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    if note::<Answers>(sql, &source(settings), ANSWERS).await?.is_some() {
+        store_note::<Answers>(sql, &source(settings), ANSWERS, None).await?;
+    }
+    Ok(())
+}
+
+/// Compares the tables that have no answer yet, and stores theirs. Returns the error if a decision is missing.
+pub(crate) async fn refusal(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
+    let comparison = compare(sql, settings).await?;
+    if comparison.has_new_answer {
+        store_note(sql, &source(settings), ANSWERS, Some(&comparison.answers)).await?;
+    }
+    describe(sql, settings, &comparison).await
+}
+
+/// Like [`refusal`], for a check. It stores nothing, and only warns of a table that its role cannot compare.
+pub(crate) async fn finding(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
+    let comparison = compare(sql, settings).await?;
+    let Some(finding) = describe(sql, settings, &comparison).await? else { return Ok(None) };
+    if comparison.is_certain {
+        return Ok(Some(finding));
+    }
+    Ok(Some(Finding { severity: Severity::Warning, ..finding }))
+}
+
+/// Announces the decision that `init` will ask for, while there is no slot.
+pub(crate) async fn forecast(sql: &sql::Session, settings: &Settings) -> Option<Finding> {
+    let mut with_rows = Vec::new();
+    for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
+        let is_decided = settings.is_imported || backfill::is_configured(settings, table);
+        if !is_decided && inspect::has_rows(sql, table).await.unwrap_or(false) {
+            with_rows.push(table);
+        }
+    }
+    let subject = format!("outbox {}", tables::summary(&with_rows)?);
+    let message = "the table has rows, which a new slot will lack. `init` asks whether to send them";
+    Some(Finding::note(codes::ROWS_BEFORE_SLOT, subject, message, ""))
+}
+
+/// Stores the choice for each table that needs one. Returns a line for each.
+pub(crate) async fn decide(sql: &sql::Session, settings: &Settings, choice: Choice) -> Result<Vec<String>, SetupError> {
+    let Comparison { mut answers, undecided, .. } = compare(sql, settings).await?;
+    let Some(summary) = tables::summary(&undecided) else { return Ok(Vec::new()) };
+    let (operation, lines) = match choice {
+        Choice::Send => ("send older rows", request_backfills(sql, settings, &undecided).await?),
+        Choice::Leave => ("leave older rows", vec![format!("The rows of {summary} from before the slot stay unsent")]),
+    };
+    answers.extend(undecided.iter().map(|table| (table.to_string(), Answer::Decided)));
+    if !store_note(sql, &source(settings), ANSWERS, Some(&answers)).await? {
+        return Err(confirmation::cannot_store(sql).await?.into());
+    }
+    Audit::new(settings, None, &[]).begin(operation, &summary).await.finish(0).await;
+    Ok(lines)
+}
+
+async fn request_backfills(
+    sql: &sql::Session,
+    settings: &Settings,
+    undecided: &[TableName],
+) -> Result<Vec<String>, SetupError> {
+    let earlier = backfill::requests(sql, settings).await?;
+    let mut requests = earlier.clone();
+    let mut lines = Vec::new();
+    for table in undecided {
+        let Some(column) = order_column(sql, settings, table).await? else {
+            let message = "cannot send the rows from before the slot";
+            let finding = Finding::error(codes::ROWS_BEFORE_SLOT, format!("outbox {table}"), message, unordered(table));
+            return Err(CommandError::refusal(&finding).into());
+        };
+        lines.push(format!("The relay will first send the older rows of {table}, in the order of {column:?}"));
+        requests.insert(table.to_string(), column);
+        // The backfill of an earlier slot would count as this one.
+        sql.execute_batch(&backfill::restart_statement(settings, table)).await?;
+    }
+    backfill::store_requests(sql, settings, &requests).await?;
+    let problems: Vec<Finding> =
+        backfill::pending(sql, settings, false).await?.into_iter().filter_map(Result::err).collect();
+    if !problems.is_empty() {
+        backfill::store_requests(sql, settings, &earlier).await?;
+    }
+    refuse_errors(&problems)?;
+    Ok(lines)
+}
+
+async fn compare(sql: &sql::Session, settings: &Settings) -> Result<Comparison, PostgresError> {
+    let mut comparison = Comparison::default();
+    if settings.is_polling() || settings.is_imported {
+        return Ok(comparison);
+    }
+    match note(sql, &source(settings), ANSWERS).await? {
+        Some(answers) => comparison.answers = answers,
+        None if was_read(sql, settings).await? => return Ok(comparison),
+        None => {}
+    }
+    let open = open_tables(sql, settings, &mut comparison).await?;
+    if open.is_empty() || !is_unused(settings).await {
+        return Ok(comparison);
+    }
+    for table in open {
+        let found = match comparison.answers.get(&table.to_string()) {
+            Some(_) => OlderRows::Present,
+            None => look(sql, settings, &table).await?,
+        };
+        match found {
+            OlderRows::Absent => comparison.answer(&table, Answer::Absent),
+            OlderRows::Present => {
+                comparison.answer(&table, Answer::Undecided);
+                comparison.is_certain = true;
+                comparison.undecided.push(table);
+            }
+            // Another role may find out.
+            OlderRows::Unknown => comparison.undecided.push(table),
+        }
+    }
+    Ok(comparison)
+}
+
+async fn look(sql: &sql::Session, settings: &Settings, table: &TableName) -> Result<OlderRows, PostgresError> {
+    let oldest_xid = match oldest_row_xid(sql, table).await {
+        Ok(Some(xid)) => xid,
+        Ok(None) => return Ok(OlderRows::Absent),
+        // The role cannot read the table.
+        Err(PostgresError::Server { .. }) => return Ok(OlderRows::Unknown),
+        Err(error) => return Err(error),
+    };
+    // The reverse does not hold, because any other slot holds back the start of the backlog.
+    if backlog(sql, settings.slot(), &[]).await?.is_some_and(|backlog| oldest_xid < backlog.xid) {
+        return Ok(OlderRows::Present);
+    }
+    let source = settings.source();
+    older_rows(sql, source.connection(), source.slot(), source.publications(), table, oldest_xid).await
+}
+
+impl Comparison {
+    fn answer(&mut self, table: &TableName, answer: Answer) {
+        self.has_new_answer |= self.answers.insert(table.to_string(), answer) != Some(answer);
+    }
+}
+
+/// Returns the tables that may have older rows and have no decision. Those that were never written get their answer.
+async fn open_tables(
+    sql: &sql::Session,
+    settings: &Settings,
+    comparison: &mut Comparison,
+) -> Result<Vec<TableName>, PostgresError> {
+    let mut open = Vec::new();
+    if inspect::slot_state(sql, settings.slot()).await?.is_none() {
+        return Ok(open);
+    }
+    let expanded = settings.with_matching(&patterns::matching_tables(sql, settings).await?);
+    for outbox in expanded.outboxes().iter() {
+        let table = &outbox.table;
+        match comparison.answers.get(&table.to_string()) {
+            Some(Answer::Absent | Answer::Decided) => {}
+            None if !added_outboxes::records(sql, settings).was_written(table).await? => {
+                comparison.answer(table, Answer::Absent);
+            }
+            _ if has_decision(sql, settings, outbox).await? => {}
+            _ => open.push(table.clone()),
+        }
+    }
+    Ok(open)
+}
+
+async fn has_decision(sql: &sql::Session, settings: &Settings, outbox: &Outbox) -> Result<bool, PostgresError> {
+    // A backfill that has finished with an earlier slot sends nothing.
+    if backfill::is_configured(settings, &outbox.table) && backfill::may_be_pending(sql, settings).await? {
+        return Ok(true);
+    }
+    switch::follows_poller(sql, settings, outbox).await
+}
+
+/// Returns whether a relay, or the program that it replaces, has read the slot.
+async fn was_read(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
+    let has_started = previous(sql, settings).await?.is_some_and(|previous| previous.source == source(settings));
+    Ok(has_started || is_slot_read(sql, settings.slot()).await?)
+}
+
+/// Returns `false` if the checkpoint shows an event, as it does after an earlier release has streamed.
+async fn is_unused(settings: &Settings) -> bool {
+    factory::readable_checkpoint(settings).await.is_none_or(|checkpoint| checkpoint.commit_time.is_none())
+}
+
+async fn describe(
+    sql: &sql::Session,
+    settings: &Settings,
+    comparison: &Comparison,
+) -> Result<Option<Finding>, PostgresError> {
+    let Some(summary) = tables::summary(&comparison.undecided) else { return Ok(None) };
+    let mut send = Hint::new("to send them first, run: ").walpost("init --older-rows send");
+    for table in &comparison.undecided {
+        if order_column(sql, settings, table).await?.is_none() {
+            send = unordered(table);
+            break;
+        }
+    }
+    let leave = Hint::new("to leave them unsent, as when another relay has published them, run: ");
+    let hint = send.also(leave.walpost("init --older-rows leave"));
+    let has = if comparison.is_certain { "has" } else { "may have" };
+    let message =
+        format!("the table {has} rows from before the slot, so nothing is published until you decide about them");
+    let finding = Finding::error(codes::ROWS_BEFORE_SLOT, format!("outbox {summary}"), message, hint);
+    if comparison.is_certain {
+        return Ok(Some(finding));
+    }
+    Ok(Some(finding.cause("walpost cannot compare it with a copy of the slot, which needs SELECT and a free slot")))
+}
+
+fn unordered(table: &TableName) -> Hint {
+    Hint::new(format!(
+        "to send them first, give {table} an [[outbox]] with [outbox.backfill], name the column that orders its events \
+         in order_by, and run: "
+    ))
+    .walpost("init")
+}
+
+/// Returns the column that shows the order of a table's events: a number, or else the time. The tables of a pattern
+/// have no backfill, and so no such column.
+async fn order_column(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+) -> Result<Option<String>, PostgresError> {
+    let Some(outbox) = settings.outboxes().iter().find(|outbox| outbox.table == *table) else { return Ok(None) };
+    let Some(shape) = table_shape(sql, table).await? else { return Ok(None) };
+    let id = tables::id_path(outbox);
+    let number = [ORDER_ID, &id].into_iter().find(|name| shape.kind_of(name).is_some_and(Kind::is_integer));
+    let time = tables::time_column(settings, outbox, &shape, None).unwrap_or_default();
+    Ok(number.or(time).map(str::to_owned))
+}
