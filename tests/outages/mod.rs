@@ -14,6 +14,7 @@ mod faults;
 mod kafka_client;
 mod late_commit;
 mod leader;
+mod lost_slot;
 mod neighbours;
 mod network;
 mod postgres_faults;

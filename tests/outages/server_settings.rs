@@ -4,3 +4,4 @@ mod busy_walsender;
 mod patroni;
 mod privileges;
 mod synchronous;
+mod waiting_commits;

@@ -59,6 +59,10 @@ use crate::settings::Settings;
 /// How long a reset waits for responses to requests already sent. Each response avoids duplicates.
 const RESET_GRACE: Duration = Duration::from_secs(2);
 
+/// How often the queues are purged during that wait. librdkafka would retry a failed request after `retry.backoff.ms`,
+/// which is 100 by default, although another instance may have taken over.
+const GRACE_PURGE_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The time limit for a whole reset.
 const RESET_LIMIT: Duration = Duration::from_secs(30);
 
@@ -453,8 +457,14 @@ impl Sink for Producer {
     /// order.
     async fn reset(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + RESET_LIMIT;
-        self.purge(Purge::Queued, deadline).await?;
-        self.collect_until(Instant::now() + RESET_GRACE).await;
+        let grace_end = Instant::now() + RESET_GRACE;
+        loop {
+            self.purge(Purge::Queued, deadline).await?;
+            self.collect_until(grace_end.min(Instant::now() + GRACE_PURGE_INTERVAL)).await;
+            if self.outstanding() == 0 || Instant::now() >= grace_end {
+                break;
+            }
+        }
         while self.outstanding() > 0 {
             self.purge(Purge::All, deadline).await?;
             self.collect_until(deadline.min(Instant::now() + PURGE_INTERVAL)).await;

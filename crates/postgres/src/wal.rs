@@ -9,3 +9,4 @@ pub mod stream;
 #[doc(hidden)]
 pub mod streaming;
 pub mod temporary;
+pub mod visibility;

@@ -98,17 +98,20 @@ where
     Gone: Future<Output = ()>,
 {
     session.follow_renames();
-    drive_within(session, source, sink, workers, signals, clock, SinkLimits { room: || Window::UNLIMITED, stop: None })
-        .await
+    let limits = SinkLimits { room: || Window::UNLIMITED, stop: None, may_drain: |_| false };
+    drive_within(session, source, sink, workers, signals, clock, limits).await
 }
 
 /// What restricts a session's sink from outside.
-pub(crate) struct SinkLimits<Room> {
+pub(crate) struct SinkLimits<Room, E> {
     /// Returns what a source that keeps rows in memory has left of the session's limits.
     pub(crate) room: Room,
     /// The process's stop request. The session stops later, after the relay's last query, but the sink must open no
     /// further connection meanwhile.
     pub(crate) stop: Option<signals::Stop>,
+    /// Returns whether the pending records may still be sent after this error of the source, because no other instance
+    /// can overtake them.
+    pub(crate) may_drain: fn(&E) -> bool,
 }
 
 /// Like [`drive`], for a session that was created with its options.
@@ -119,7 +122,7 @@ pub(crate) async fn drive_within<S, K, Stop, Gone>(
     workers: Workers,
     signals: Signals<'_, Stop, Gone>,
     clock: Clock,
-    limits: SinkLimits<impl Fn() -> Window>,
+    limits: SinkLimits<impl Fn() -> Window, S::Error>,
 ) -> Driven<S::Error>
 where
     S: Source,
@@ -137,6 +140,7 @@ where
         session,
         source: Some(source),
         source_error: None,
+        may_drain: limits.may_drain,
         sink_error: None,
         checkpointer: workers.checkpointer,
         describer: workers.describer,
@@ -164,6 +168,7 @@ struct Driver<'a, S: Source> {
     session: &'a mut Session,
     source: Option<S>,
     source_error: Option<S::Error>,
+    may_drain: fn(&S::Error) -> bool,
     sink_error: Option<Failure>,
     checkpointer: Checkpointer,
     describer: Describer,
@@ -203,9 +208,9 @@ impl<S: Source> Driver<'_, S> {
         mut self,
         sink: &mut K,
         mut inputs: Inputs<'_>,
-        limits: SinkLimits<impl Fn() -> Window>,
+        limits: SinkLimits<impl Fn() -> Window, S::Error>,
     ) -> Driven<S::Error> {
-        let SinkLimits { room, mut stop } = limits;
+        let SinkLimits { room, mut stop, .. } = limits;
         let mut deliveries = Vec::new();
         // Claiming the checkpoint was a commit too.
         self.end_if_sink_closed(sink);
@@ -302,12 +307,16 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Closes the stream immediately and keeps the first error as the cause. Rows already received are still settled.
+    /// Closes the stream immediately and keeps the first error as the cause.
     fn lose_source(&mut self, error: Option<S::Error>) {
+        if error.as_ref().is_some_and(self.may_drain) {
+            self.session.source_lost(self.clock.now());
+        } else {
+            self.session.slot_lost(self.clock.now());
+        }
         self.source = None;
         self.source_error = self.source_error.take().or(error);
         self.frames.clear();
-        self.session.source_lost(self.clock.now());
     }
 
     async fn close(self, end: End) -> Driven<S::Error> {

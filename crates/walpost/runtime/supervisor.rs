@@ -20,12 +20,14 @@ mod marker;
 mod progress;
 mod protocol;
 mod publications;
+mod replicated;
 mod standby;
 mod stream;
 mod synchronous;
 pub(crate) mod takeover;
 mod unlisted;
 mod waits;
+mod walsender;
 mod watches;
 
 use std::time::Duration;
@@ -40,6 +42,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::recovery::may_fill;
 use walpost_core::wal::session;
 use walpost_postgres::admin::synchronous::Conflict;
+use walsender::StandbyFlag;
 use watches::Watches;
 
 use crate::backends::dlq;
@@ -103,6 +106,7 @@ struct WalsenderState {
     pid: Option<u32>,
     /// Why and when the relay last closed its stream because it was a synchronous standby.
     last_conflict: Option<(Conflict, Instant)>,
+    has_standbys: StandbyFlag,
     /// How long a busy walsender may stay silent.
     busy_limit: Duration,
     /// Set while the relay uses protocol 1 for a transaction, to a position within that transaction.
@@ -111,7 +115,13 @@ struct WalsenderState {
 
 impl Default for WalsenderState {
     fn default() -> Self {
-        Self { pid: None, last_conflict: None, busy_limit: busy::INITIAL_LIMIT, fallback_position: None }
+        Self {
+            pid: None,
+            last_conflict: None,
+            has_standbys: StandbyFlag::default(),
+            busy_limit: busy::INITIAL_LIMIT,
+            fallback_position: None,
+        }
     }
 }
 

@@ -72,7 +72,8 @@ pub(crate) async fn publish(
 ) -> (Driven<PostgresError>, bool) {
     let Context { settings, status, mut stop, server_gone } = context;
     let is_complete = Cell::new(false);
-    let sink_limits = SinkLimits { room: || Window::UNLIMITED, stop: Some(stop.clone()) };
+    // A failed read of the table releases neither the slot nor the lock of a fill.
+    let sink_limits = SinkLimits { room: || Window::UNLIMITED, stop: Some(stop.clone()), may_drain: |_| true };
     let stop = async {
         tokio::select! {
             () = all_settled(exhausted, status) => is_complete.set(true),

@@ -216,7 +216,7 @@ fn key_of_a_renamed_tenant_stays_parked_in_a_dlq_topic() {
     assert_key_stays_parked(rig);
 }
 
-/// While a commit waits for a synchronous standby, the stream has it, and the catalog still shows the old name.
+/// While a commit waits for a synchronous standby, the server has sent it, and the catalog still shows the old name.
 #[test]
 fn rename_that_is_not_yet_visible_loses_no_row() {
     let server = Postgres::builder().setting("synchronous_standby_names", "absent");

@@ -129,7 +129,7 @@ section! {
     OUTBOX_NOT_CONFIGURED = "outbox_not_configured": "A dead letter's table is no longer a configured outbox.";
     OUTBOX_UNLISTED = "outbox_unlisted":
         "The next event is in an outbox that the file of the active instance lacks. Deploy the file that lists it.",
-        Advice::reason(Severity::Error, "The file lacks an outbox", "delivery-is-held",
+        Advice::cause(Severity::Error, "The file lacks an outbox", "delivery-is-held",
             "Deploy the file that lists the outbox, which the relay's log names. All events wait until then.");
     OUTBOX_DESCRIBE_FAILED = "outbox_describe_failed" (Lasting):
         "The catalog query for an outbox's columns failed; the stream waits.",

@@ -33,7 +33,8 @@ section! {
         Advice::reason(Severity::Error, "PostgreSQL is not sending WAL", "events-are-late",
             "Wait if PostgreSQL is decoding a large transaction. If a database replica in \
              `synchronized_standby_slots` lags, restore it or remove it from that setting.");
-    WAITING_FOR_STANDBY = "waiting_for_standby": "A commit waits for a synchronous database replica. Connect one.";
+    WAITING_FOR_STANDBY = "waiting_for_standby" (Lasting):
+        "A commit waits for a synchronous database replica. Connect one.";
     CONNECTION_LIMIT_LOW = "connection_limit_low" (Lasting):
         "The `CONNECTION LIMIT` of the role or the database is too low for an instance. Raise it.";
     WAITING_FOR_LOCK = "waiting_for_lock" (Passing): "A statement waits for another session's lock. End that session.",

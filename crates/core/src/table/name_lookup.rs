@@ -74,7 +74,8 @@ impl Snapshot {
     ///
     /// The position alone does not prove that, because the stream can carry a commit before other sessions see it. The
     /// ID alone does not either, because IDs wrap around.
-    pub(crate) fn includes(&self, xid: u32, commit_lsn: Lsn) -> bool {
+    #[must_use]
+    pub fn includes(&self, xid: u32, commit_lsn: Lsn) -> bool {
         let precedes_xmax = xid.wrapping_sub(self.xmax).cast_signed() < 0;
         commit_lsn < self.position && precedes_xmax && !self.in_progress.contains(&xid)
     }

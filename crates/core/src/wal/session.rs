@@ -58,6 +58,8 @@
 //!     grace period.
 //! 13. If the stream starts before the start position, the slot does not advance and no row is published until the WAL
 //!     up to that position has passed the divergence check (see [`Diverged`]).
+//! 14. Once another instance may have the slot, no record is published and no row is dead-lettered, and the sink
+//!     abandons the records that it has not sent.
 
 mod api;
 mod commit;
@@ -116,6 +118,8 @@ pub struct Session {
     sink_transaction: Option<SinkTransaction>,
     phase: Phase,
     is_source_lost: bool,
+    /// Whether another instance may have the slot.
+    is_slot_lost: bool,
     heard_at: Moment,
     polled_at: Moment,
     /// Whether the server was asked for a reply and has sent nothing since.
@@ -191,6 +195,7 @@ impl Session {
             sink_transaction: settings.grouping.clone().map(SinkTransaction::new),
             phase: Phase::Running,
             is_source_lost: false,
+            is_slot_lost: false,
             heard_at: now,
             polled_at: now,
             is_reply_pending: false,
@@ -437,7 +442,14 @@ impl Session {
         self.check_invariants();
     }
 
-    /// Reports that the stream ended unexpectedly.
+    /// Reports that the stream has ended, and that another instance may have the slot. That instance publishes the
+    /// pending rows and then newer ones, so a further attempt from here could end a key on an old event.
+    pub fn slot_lost(&mut self, now: Moment) {
+        self.source_lost(now);
+        self.stop_publishing();
+    }
+
+    /// Reports that the stream has ended at a point that no other instance can pass. The pending rows are still settled.
     pub fn source_lost(&mut self, now: Moment) {
         self.is_source_lost = true;
         self.end(Cause::SourceLost, now);

@@ -18,11 +18,13 @@ use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::problem::finding::Finding;
 
 use crate::client::error::Error;
+use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
 
 const SETTING: &str = "
 SELECT CASE WHEN pg_is_in_recovery() THEN '' ELSE current_setting('synchronous_standby_names') END AS setting,
-       current_setting('application_name') AS name";
+       current_setting('application_name') AS name,
+       (SELECT active_pid FROM pg_replication_slots WHERE slot_name = $1::text) AS slot_holder";
 
 // Without pg_read_all_stats only `pid` is set. A walsender is then assumed to stream unless it is a base backup or a
 // logical replication connection without a slot.
@@ -93,14 +95,43 @@ struct Sender {
     is_chosen: Option<bool>,
 }
 
+/// What a streaming relay reads periodically, in one statement.
+#[derive(Debug)]
+pub struct Replication {
+    /// `synchronous_standby_names`, which has no effect during recovery.
+    setting: String,
+    /// The session's `application_name`.
+    name: String,
+    /// The process that streams from the slot.
+    pub slot_holder: Option<u32>,
+}
+
+impl Replication {
+    /// Reads the state of the server and of this slot.
+    pub async fn read(session: &Session, slot: &SlotName) -> Result<Self, Error> {
+        Self::of_slot(session, slot.as_str()).await
+    }
+
+    async fn of_slot(session: &Session, slot: &str) -> Result<Self, Error> {
+        let row = session.query_one_prepared(SETTING, &[&slot]).await?;
+        let slot_holder = field::<Option<i32>>(&row, "slot_holder")?.map(i32::cast_unsigned);
+        Ok(Self { setting: field(&row, "setting")?, name: field(&row, "name")?, slot_holder })
+    }
+
+    /// Returns whether a commit can wait for a standby.
+    #[must_use]
+    pub fn has_standbys(&self) -> bool {
+        !self.setting.is_empty()
+    }
+}
+
 impl Standbys {
-    /// Reads the server's state. Returns `None` if the setting does not match the session's `application_name`.
+    /// Reads the server's walsenders. Returns `None` if the setting does not match the session's `application_name`.
     ///
     /// # Errors
     /// The session has ended, or the server rejected a query.
-    pub async fn read(session: &Session) -> Result<Option<Self>, Error> {
-        let (setting, name) = setting_and_name(session).await?;
-        let Some(mut standbys) = Self::matching(setting, name) else { return Ok(None) };
+    pub async fn read(session: &Session, replication: Replication) -> Result<Option<Self>, Error> {
+        let Some(mut standbys) = Self::matching(replication.setting, replication.name) else { return Ok(None) };
         for row in session.query(SENDERS, &[]).await? {
             standbys.commit_waits = field(&row, "commit_waits")?;
             standbys.senders.push(Sender {
@@ -158,11 +189,6 @@ impl Standbys {
     }
 }
 
-async fn setting_and_name(session: &Session) -> Result<(String, String), Error> {
-    let row = session.query_one(SETTING, &[]).await?;
-    Ok((field(&row, "setting")?, field(&row, "name")?))
-}
-
 /// Returns a warning if the setting contains `*`.
 pub(crate) fn wildcard_finding(setting: &str) -> Option<Finding> {
     StandbyNames::parse(setting).has_wildcard().then(|| finding("*", NAME_THE_STANDBYS))
@@ -174,7 +200,7 @@ pub async fn name_finding(session: &Session) -> Result<Option<TextFinding>, Erro
 }
 
 pub(crate) async fn listed_name(session: &Session) -> Result<Option<Finding>, Error> {
-    let (setting, name) = setting_and_name(session).await?;
+    let Replication { setting, name, .. } = Replication::of_slot(session, "").await?;
     let remedy = "remove the name from synchronous_standby_names, or set another application_name in source.url";
     Ok(StandbyNames::parse(&setting).lists(&name).then(|| finding(&format!("{name:?}"), remedy)))
 }

@@ -42,11 +42,12 @@ use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Table, place_of};
 use walpost_postgres::wal::stream::Stream;
 use walpost_postgres::{Error as PostgresError, backfill};
 
+use super::Supervisor;
 use super::connect::Connection;
 use super::decide::AttemptEnd;
 use super::progress::Unfinished;
 use super::stream::main_cause;
-use super::{Supervisor, synchronous};
+use super::walsender::{Loss, Watch};
 use crate::backends::checkpoint::AnyStore;
 use crate::config::Settings;
 use crate::config::settings::Backfill;
@@ -85,11 +86,12 @@ impl Supervisor {
         self.recorder.backfilling(&format!("reading {}", pending.backfill.table));
         let _marker = self.set_marker(&connection.sql, &connection.checkpoint);
         let (sql, mut stop) = (Arc::clone(&connection.sql), self.stop.clone());
+        let watch = self.walsender_watch();
         let opened = tokio::select! {
             opened = self.open_backfill(&mut connection, &pending) => Ok(opened),
             never = report::opening(self.recorder.status()) => match never {},
             () = stop.asked() => return AttemptEnd::StoppedBefore(Unfinished::default()),
-            interruption = interrupted(&sql, &self.settings, self.walsender.pid) => Err(interruption),
+            interruption = interrupted(&sql, &self.settings, &watch) => Err(interruption),
         };
         match opened {
             Ok(Ok(opened)) => self.publish_backfill(connection, &pending, opened).await,
@@ -179,10 +181,11 @@ impl Supervisor {
             start,
             self.clock.now(),
         );
-        let (mut interruption, walsender) = (None, self.walsender.pid);
+        let watch = self.walsender_watch();
+        let mut interruption = None;
         let server_gone = async {
             interruption = Some(tokio::select! {
-                interruption = interrupted(&sql, settings, walsender) => interruption,
+                interruption = interrupted(&sql, settings, &watch) => interruption,
                 error = discard(&mut stream) => Interruption::Lost(error),
             });
         };
@@ -324,13 +327,20 @@ async fn discard(stream: &mut Stream) -> PostgresError {
     }
 }
 
-/// Completes when the server is gone, or has made the relay a synchronous standby.
-async fn interrupted(sql: &sql::Session, settings: &Settings, walsender: Option<u32>) -> Interruption {
+/// Completes when the server is gone, or the relay must close its stream.
+async fn interrupted(sql: &sql::Session, settings: &Settings, watch: &Watch) -> Interruption {
     tokio::select! {
         error = table_session::server_gone(sql, settings) => {
             Interruption::Lost(PostgresError::Connection { phase: Phase::Query, source: Box::new(error) })
         }
-        conflict = synchronous::watch(sql, settings.connection(), walsender) => Interruption::Synchronous(conflict),
+        loss = watch.loss(sql) => match loss {
+            Loss::Synchronous(conflict) => Interruption::Synchronous(conflict),
+            Loss::Released => Interruption::Lost(PostgresError::Ended),
+            Loss::Silent => {
+                let after = settings.source().wal_sender_timeout();
+                Interruption::Lost(PostgresError::Deadline { phase: Phase::Query, after })
+            }
+        },
     }
 }
 

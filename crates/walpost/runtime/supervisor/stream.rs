@@ -19,7 +19,9 @@ use super::decide::AttemptEnd;
 use super::horizon::HorizonKeeper;
 use super::progress::{LastSession, Unfinished};
 use super::protocol::{Reassembled, Switch};
+use super::replicated::Replicated;
 use super::unlisted::{Unlisted, Watched};
+use super::walsender::Loss;
 use super::watches::{StopReason, Subjects};
 use super::{Supervisor, attachments, busy, synchronous};
 use crate::backends::checkpoint::AnyStore;
@@ -31,6 +33,7 @@ use crate::telemetry::events;
 /// How long a stopping relay waits for the sink to reset.
 const RESET_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Returns whether the server refuses to go on, so that no other instance can get past this point either.
 fn is_refusal(error: &PostgresError) -> bool {
     matches!(error.class(), Class::NeedsOperator(_) | Class::Undecodable)
 }
@@ -40,9 +43,8 @@ struct Stopped {
     driven: Driven<PostgresError>,
     /// Set if the relay asked it to stop.
     reason: Option<StopReason>,
-    /// Set if the relay closed the stream at once, because it had become a synchronous standby. That can also happen
-    /// while the session is stopping.
-    conflict: Option<Conflict>,
+    /// Set if the relay closed the stream at once. That can also happen while the session is stopping.
+    loss: Option<Loss>,
 }
 
 /// Why the relay itself has ended a session, which the session sees only as "stopped" or "the source was lost".
@@ -54,17 +56,23 @@ enum OwnAction {
     PartitionAttached,
     /// The relay had become a synchronous standby.
     Paused(Conflict),
+    /// The server has not confirmed in time that the relay still has the slot.
+    LeaseEnded,
 }
 
 impl Supervisor {
     fn own_action(&self, stopped: &mut Stopped, has_stream_changed: bool) -> Option<OwnAction> {
         let goes_on = !self.stop.is_asked();
-        let needs_new_stream = has_stream_changed && stopped.conflict.is_none() && goes_on;
+        let needs_new_stream = has_stream_changed && stopped.loss.is_none() && goes_on;
         match (&stopped.driven.end.cause, stopped.reason.take()) {
             (Cause::Stopped, Some(StopReason::Unpublished(finding))) => Some(OwnAction::Unpublished(finding)),
             (Cause::Stopped | Cause::SourceLost, _) if needs_new_stream => Some(OwnAction::StreamChanged),
             (Cause::Stopped, Some(StopReason::PartitionAttached)) if goes_on => Some(OwnAction::PartitionAttached),
-            (Cause::SourceLost, _) => stopped.conflict.take().map(OwnAction::Paused),
+            (Cause::SourceLost, _) => match stopped.loss.take()? {
+                Loss::Synchronous(conflict) => Some(OwnAction::Paused(conflict)),
+                Loss::Silent => Some(OwnAction::LeaseEnded),
+                Loss::Released => None,
+            },
             _ => None,
         }
     }
@@ -88,7 +96,9 @@ impl Supervisor {
             Checker { sql: &sql, settings: &settings, attachments: &attachments, status: &status, last: &last_check };
         let mut horizon = HorizonKeeper::new(checker, &server, connection.sample);
         let switch = Switch::default();
-        let stream = unlisted.watch(Reassembled::new(stream, connection.reassembler, &sql, &switch));
+        let stream = Reassembled::new(stream, connection.reassembler, &sql, &switch);
+        let stream =
+            unlisted.watch(Replicated::new(stream, &sql, server.timeline, self.walsender.has_standbys.clone()));
         let mut stopped = self.drive(&mut session, stream, workers, &mut horizon, checker).await;
         let end = &stopped.driven.end;
         if marker.finish(&sql, end).await {
@@ -135,6 +145,9 @@ impl Supervisor {
                 // `drive` has logged it.
                 self.waits.set_reason(&conflict.to_string());
                 self.pause_for(conflict)
+            }
+            (AttemptEnd::Session { unfinished, source_error, .. }, Some(OwnAction::LeaseEnded)) => {
+                AttemptEnd::Session { cause: Cause::Silent, unfinished, source_error }
             }
             (ending, _) => ending,
         }
@@ -204,7 +217,7 @@ impl Supervisor {
     async fn drive(
         &mut self,
         session: &mut Session,
-        stream: Watched<'_, Reassembled<'_>>,
+        stream: Watched<'_, Replicated<'_, Reassembled<'_>>>,
         workers: Workers,
         horizon: &mut HorizonKeeper<'_>,
         checker: Checker<'_>,
@@ -219,22 +232,25 @@ impl Supervisor {
                 "the SQL session ended; closing the stream so that it cannot delay a server shutdown"
             );
         };
+        let watch = self.walsender_watch();
         let source = self.settings.source();
         let walsender = self.walsender.pid;
         let busy_limit = &mut self.walsender.busy_limit;
         let monitor = busy::Monitor::default();
-        let mut conflict = None;
+        let mut loss = None;
         // The driver closes the stream as soon as this completes.
         let server_gone = async {
             tokio::select! {
                 () = session_ended => {}
-                found = synchronous::watch(sql, source.connection(), walsender) => {
-                    synchronous::report(status, conflict.insert(found));
+                found = watch.loss(sql) => {
+                    if let Loss::Synchronous(conflict) = loss.insert(found) {
+                        synchronous::report(status, conflict);
+                    }
                 }
                 never = monitor.run(sql, walsender, source.wal_sender_timeout(), busy_limit) => match never {},
             }
         };
-        let switch = stream.stream.switch;
+        let switch = stream.stream.stream.switch;
         let fallback_position = self.walsender.fallback_position;
         let subjects = Subjects { checker, switch, unlisted: stream.unlisted, fallback_position };
         let mut reason = None;
@@ -244,10 +260,10 @@ impl Supervisor {
         };
         let signals = Signals { stop, server_gone, recorder: &mut self.recorder };
         let room = || switch.room(self.session_settings.max_bytes);
-        let limits = SinkLimits { room, stop: Some(self.stop.clone()) };
+        let limits = SinkLimits { room, stop: Some(self.stop.clone()), may_drain: is_refusal };
         let driven =
             drive_within(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock, limits).await;
-        Stopped { driven, reason, conflict }
+        Stopped { driven, reason, loss }
     }
 
     /// Logs the end of a session that began at `start`, and keeps the state that the next one needs.

@@ -61,6 +61,13 @@ impl<P: Copy + Ord> Dispatcher<P> {
         true
     }
 
+    /// Asks for a reset if the sink has records, so that it neither sends nor retries them.
+    pub(crate) fn withdraw_in_flight(&mut self) {
+        if self.ledger.in_flight() > 0 && !self.is_resetting() {
+            self.flow = Flow::Resetting { is_requested: false };
+        }
+    }
+
     /// Handles the outcome of a reset.
     pub(crate) fn sink_reset(&mut self, outcome: Result<(), Failure>, now: Moment) {
         let Flow::Resetting { .. } = self.flow else { return };
@@ -176,7 +183,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 return;
             }
             self.apply_disposition(ticket, disposition, &failure, now);
-            if !was_refused {
+            if !was_refused && !self.is_resetting() {
                 self.flow = Flow::Resetting { is_requested: false };
             }
             return;

@@ -1,7 +1,8 @@
 //! Ends a session: on request, when the source is lost or silent, or after an error.
 //!
 //! An ending session waits for pending rows for at most the drain timeout. It ends immediately if the Kafka transaction
-//! is aborted, or if another instance may have taken over the sink or the slot.
+//! is aborted, or if the process was suspended. If another instance may have the slot, it waits only for the answers to
+//! the requests that the sink has already sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,15 @@ impl Session {
         self.phase = Phase::Ending { cause, deadline };
         // An ending session no longer polls for marks, so rows must not wait for replays.
         self.dispatcher.dlq.cancel_all_unparking();
+    }
+
+    /// Sends nothing more, because another instance may have the slot. A transactional sink needs no reset for that,
+    /// because the other instance fences it.
+    pub(super) fn stop_publishing(&mut self) {
+        self.is_slot_lost = true;
+        if self.sink_transaction.is_none() {
+            self.dispatcher.withdraw_in_flight();
+        }
     }
 
     /// Abandons the Kafka transaction and ends the session immediately. In-flight records are aborted with it.
@@ -99,10 +109,12 @@ impl Session {
             return;
         }
         if !self.wants_frames() {
-            // The session is not reading, so this time does not count toward the silence timeout.
+            // The session is not reading, so this time does not count toward the silence timeout. The driver checks
+            // by other means that the relay still has the slot.
             self.heard_at = now;
         } else if now.since(self.heard_at) >= self.settings.silence_timeout {
             self.end(Cause::Silent, now);
+            self.stop_publishing();
         } else if now.since(self.heard_at) >= self.settings.silence_timeout / 2 && !self.is_reply_pending {
             self.is_reply_pending = true;
             self.feedback.ask_for_reply();
@@ -131,6 +143,9 @@ impl Session {
             Phase::Running => false,
             Phase::Ending { .. } if self.is_past_deadline(now) => true,
             Phase::Ending { cause: Cause::Undeliverable(..), .. } => {
+                self.dispatcher.ledger.in_flight() == 0 && self.dispatcher.dlq.is_idle()
+            }
+            Phase::Ending { .. } if self.is_slot_lost && self.sink_transaction.is_none() => {
                 self.dispatcher.ledger.in_flight() == 0 && self.dispatcher.dlq.is_idle()
             }
             Phase::Ending { cause, .. } if self.sink_transaction.is_some() && *cause != Cause::Stopped => {

@@ -8,8 +8,8 @@ use walpost_postgres::wal::stream::Stream;
 use walpost_postgres::wal::streaming;
 
 use crate::operations::recovering::backfill;
+use crate::runtime::supervisor::Supervisor;
 use crate::runtime::supervisor::decide::AttemptEnd;
-use crate::runtime::supervisor::{Supervisor, synchronous};
 
 use super::observe::{Observed, ResumePoint};
 
@@ -36,7 +36,7 @@ impl Supervisor {
         self.recorder.status().measurements().walsender = walsender;
         self.renew_unused_sink();
         // Before the claim, whose commit would wait for this relay.
-        if let Some(conflict) = synchronous::check(sql, self.walsender.pid).await? {
+        if let Some(conflict) = self.walsender_watch().check(sql).await?.conflict {
             return Err(self.pause_for(conflict));
         }
         Ok((stream, Acquired { observed }))

@@ -41,6 +41,7 @@ pub(super) struct SessionModel {
     /// When the session was stopped or lost its source.
     pub(super) ending_since: Option<Moment>,
     pub(super) was_stopped: bool,
+    pub(super) has_lost_slot: bool,
     pub(super) has_jumped: bool,
     /// Whether a suspension reached the silence timeout, so that another instance may have taken over the slot.
     has_slept_past_timeout: bool,
@@ -64,6 +65,7 @@ impl SessionModel {
             status_sent_at: now,
             ending_since: None,
             was_stopped: false,
+            has_lost_slot: false,
             has_jumped: false,
             has_slept_past_timeout: false,
         }
@@ -103,6 +105,7 @@ impl SessionModel {
     /// Checks that a published record is the first one to retry, or else the next one in WAL order. Dead-lettered rows
     /// are skipped, and a replay may pass a held row.
     pub(super) fn publishing(&mut self, ticket: Ticket, event: usize, session: &Session) {
+        assert!(!self.has_lost_slot, "{ticket:?} was published after the slot was lost");
         assert!(!self.has_slept_past_timeout, "{ticket:?} was published after a long suspension");
         let ledger = &session.dispatcher.ledger;
         let is_replay = ledger.is_replay(ticket);

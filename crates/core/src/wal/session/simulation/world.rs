@@ -459,7 +459,12 @@ impl World {
         if self.stream.take().is_some() {
             note!(self, "the source is lost");
             self.model.ending_since.get_or_insert(self.now);
-            self.session.source_lost(self.now);
+            if self.random.one_in(4) {
+                self.session.source_lost(self.now);
+            } else {
+                self.model.has_lost_slot = true;
+                self.session.slot_lost(self.now);
+            }
             self.check();
         }
     }

@@ -93,6 +93,35 @@ fn lost_source_drains_and_reconnects_without_duplicates() {
 }
 
 #[test]
+fn lost_slot_withdraws_records_and_retries_none() {
+    for is_stopping in [false, true] {
+        let mut driver = Driver::new();
+        driver.begin(0x2000).rows(3).poll_all();
+        if is_stopping {
+            driver.stop();
+        }
+        driver.rows(1);
+        driver.session.slot_lost(driver.now);
+        assert_eq!(driver.poll_all(), [Polled::Reset], "the fourth row is not published");
+        driver.reset_succeeds().deliver(0).fail(1, Class::Sink).fail(2, Class::Withdrawn);
+        let end = driver.end();
+        assert_eq!((end.unsettled, end.out, end.needs_reset), (3, 0, false));
+        let mut next = driver.next(&end, 1);
+        assert_eq!(next.transaction(0x2000, 4).poll_all(), publications([4, 5, 6]), "the first row stays settled");
+    }
+}
+
+#[test]
+fn silent_server_withdraws_records() {
+    let mut driver = Driver::new();
+    driver.begin(0x2000).rows(1).poll_all();
+    driver.wait(Duration::from_secs(30)).poll_all();
+    assert!(driver.wait(Duration::from_secs(30)).poll_all().contains(&Polled::Reset));
+    driver.reset_succeeds().fail(0, Class::Withdrawn);
+    assert_eq!(driver.end().cause, Cause::Silent);
+}
+
+#[test]
 fn ordinals_count_rows_of_every_table() {
     let mut driver = Driver::new();
     driver.begin(0x2000).foreign_row().rows(1).foreign_row().poll_all();
