@@ -12,7 +12,10 @@ use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually};
 /// Returns the replayed records without their header, in the order of their partitions.
 fn replayed(rig: &Rig) -> Vec<Received> {
     let mut records = rig.consumer().read_to_end(LIMIT).unwrap().to_vec();
-    records.retain_mut(|record| record.headers.pop().is_some_and(|(name, _)| name == "walpost-replay"));
+    records.retain_mut(|record| {
+        record.headers.pop_if(|(name, _)| name == "walpost-timestamp");
+        record.headers.pop().is_some_and(|(name, _)| name == "walpost-replay")
+    });
     records
 }
 
