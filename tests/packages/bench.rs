@@ -47,6 +47,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("poll-sent-rows", 1, &["events_per_second", "peak_mb"]),
     ("poll-latency", 2, LATENCY_METRICS),
     ("poll-idle", 2, &["queries_per_second"]),
+    ("poll-writers", 1, &["one_writer_ratio", "eight_writers_ratio"]),
 ];
 
 #[test]
