@@ -115,7 +115,7 @@ fn all_rows_of_a_transaction_follow_an_earlier_commit_and_keep_their_own_order()
 }
 
 #[test]
-fn rows_keep_their_ids_unless_a_higher_one_has_committed() {
+fn rows_keep_their_ids_unless_a_higher_one_of_their_key_has_committed() {
     let rig = Polling::ready("commit_order_unchanged");
     rig.write(1, 500, 3);
     block_on(async {
@@ -126,7 +126,23 @@ fn rows_keep_their_ids_unless_a_higher_one_has_committed() {
         writer.batch_execute("COMMIT").await.unwrap();
         open.batch_execute("COMMIT").await.unwrap();
     });
-    assert_eq!(rig.value("SELECT count(*) FROM outbox WHERE payload = to_jsonb(id)"), "502");
+    overtake(&rig.database.url(), &event(503).replace("'k'", "'other'"), &event(504), "COMMIT");
+    assert_eq!(rig.value("SELECT count(*) FROM outbox WHERE payload = to_jsonb(id)"), "504");
+}
+
+#[test]
+fn a_key_that_is_set_later_and_the_last_row_of_a_bulk_insert_keep_their_order() {
+    let later_key = format!("{}; UPDATE outbox SET aggregate_id = 'k'", event(2).replace("'k'", "'placeholder'"));
+    let bulk = format!(
+        "INSERT INTO outbox (aggregate_type, aggregate_id, event_type) SELECT 'order', n, 'E' FROM generate_series(1, 500) AS n;
+         {}",
+        event(2)
+    );
+    for slow in [later_key, bulk] {
+        let rig = Polling::ready("commit_order_key");
+        overtake(&rig.database.url(), &slow, &event(1), "COMMIT");
+        assert_eq!(payloads_by(&rig, "id"), "1 2");
+    }
 }
 
 #[test]

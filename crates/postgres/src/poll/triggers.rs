@@ -1,7 +1,7 @@
 //! Defines the triggers of a polled table. They run inside the application's transactions.
 //!
-//! - `walpost_order` gives a row a new ID at the commit, if a row with a higher ID may have committed first. A writer
-//!   holds its locks until after that, so writers that conflict on any lock get their IDs in commit order.
+//! - `walpost_order` gives a row a new ID at the commit, if a higher one of its key may have committed first. A writer
+//!   holds its locks until after that, so writers that conflict on any lock get a key's IDs in commit order.
 //! - `walpost_deleted` refuses the `DELETE` of an unsent row.
 //! - `walpost_truncated` counts the unsent rows that a `TRUNCATE` removes, in its own comment.
 //!
@@ -16,6 +16,7 @@
 //! - **Use no `%`, `?` or `$`**, which migration tools take for placeholders.
 
 use sha2::{Digest as _, Sha256};
+use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
@@ -27,8 +28,8 @@ use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 /// The setting with which a session may remove unsent rows.
 pub(crate) const DELETE_UNSENT: &str = "walpost.delete_unsent";
 
-/// The search for a later row locks every partition. A transaction with fewer rows than this updates them instead.
-const MIN_ROWS_TO_SEARCH_PARTITIONS: u32 = 100;
+/// The distance from a row's ID to the highest one, from which a transaction searches only once for all its rows.
+const MANY_IDS: u32 = 200;
 
 /// One of the triggers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,6 +146,8 @@ pub(crate) struct Bodies {
     table: TableName,
     /// The unquoted name of the ID column.
     id: String,
+    /// The quoted name of the key's column, unless the key is part of a JSON value.
+    key: Option<String>,
     sql: Sql,
     /// The columns by which the planner can find a row's partition. `None` if the table is not partitioned.
     partition_key: Option<Vec<String>>,
@@ -153,9 +156,14 @@ pub(crate) struct Bodies {
 impl Bodies {
     /// `shape` is `None` for a table that walpost creates.
     pub(crate) fn new(outbox: &Outbox, options: &Options, shape: Option<&Table>, partition_key: Vec<String>) -> Self {
+        let key = match outbox.router.source(&outbox.router.options().table_field_event_key) {
+            Source::Column(name) => Some(quote_identifier(name)),
+            _ => None,
+        };
         Self {
             table: outbox.table.clone(),
             id: options.columns.id.clone(),
+            key,
             sql: Sql::new(outbox, options, shape),
             partition_key: shape.is_some_and(|shape| shape.kind == 'p').then_some(partition_key),
         }
@@ -189,8 +197,9 @@ impl Bodies {
         )
     }
 
-    /// A row keeps its ID if no higher one has been drawn, or if no other transaction has committed one. Only
-    /// `READ COMMITTED` can see the latter.
+    /// A row keeps its ID if no higher one has been drawn, or if no other transaction has committed one with its key. Only
+    /// `READ COMMITTED` can see the latter. A search through many IDs ignores the key, so that it holds for all rows of
+    /// the transaction. A search through few is not worth a lock on every partition.
     ///
     /// A setting with the function's name tells the transaction's later rows up to which ID they can stay. It is 0 once
     /// a row has a new ID, because all later rows must follow that one.
@@ -202,9 +211,18 @@ impl Bodies {
         let id = &columns.id;
         let setting = quote_literal(&format!("walpost.{}", Function::Order.name(&self.table)));
         let mut may_search = "current_setting('transaction_isolation') = 'read committed'".to_owned();
+        let is_far = format!("walpost_last - NEW.{id} >= {MANY_IDS}");
+        // `NEW` may have an outdated key if the row was updated. `IS TRUE` keeps the planner from an index on the key.
+        let is_rival = match &self.key {
+            Some(key) => format!(
+                "({is_far} OR {key}::text = NEW.{key}::text
+                OR NOT EXISTS (SELECT FROM {table} WHERE ctid = NEW.ctid)) IS TRUE"
+            ),
+            None => "true".to_owned(),
+        };
         let mut is_in_partition = String::new();
         if let Some(key) = &self.partition_key {
-            may_search += &format!(" AND walpost_last - NEW.{id} >= {MIN_ROWS_TO_SEARCH_PARTITIONS}");
+            may_search += &format!(" AND {is_far}");
             is_in_partition += " AND tableoid = TG_RELID";
             for column in key.iter().map(|name| quote_identifier(name)) {
                 is_in_partition += &format!(" AND {column} = NEW.{column}");
@@ -220,8 +238,12 @@ DECLARE walpost_sequence regclass; walpost_last int8; walpost_kept int8; BEGIN
     walpost_kept := nullif(current_setting({setting}, true), '');
     IF NEW.{id} >= walpost_last OR NEW.{id} <= walpost_kept THEN RETURN NULL; END IF;
     IF walpost_kept IS DISTINCT FROM 0 AND {may_search} THEN
-        PERFORM FROM {table} WHERE {id} > NEW.{id} AND xmin <> NEW.xmin LIMIT 1;
-        IF NOT FOUND THEN PERFORM set_config({setting}, walpost_last::text, true); RETURN NULL; END IF;
+        PERFORM FROM {table} WHERE {id} > NEW.{id} AND xmin <> NEW.xmin
+            AND {is_rival} LIMIT 1;
+        IF NOT FOUND THEN
+            IF {is_far} THEN PERFORM set_config({setting}, walpost_last::text, true); END IF;
+            RETURN NULL;
+        END IF;
     END IF;
     {update} WHERE ctid = NEW.ctid{is_in_partition};
     IF NOT FOUND THEN {update} WHERE {id} = NEW.{id}; END IF;
