@@ -127,6 +127,8 @@ pub enum Request {
 pub struct Read {
     /// The buckets.
     pub buckets: Vec<u8>,
+    /// The fencing token of each of their leases. With a new token, another instance may have changed the bucket's rows.
+    pub tokens: Vec<i64>,
     /// The limits for each bucket. The row that crosses the byte limit is the last one.
     pub limit: Window,
     /// Unstable. The keys whose rows the read leaves out.

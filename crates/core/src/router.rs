@@ -251,6 +251,15 @@ impl Router {
         !self.has_independent_routes() && topic(one).is_some_and(|one| topic(other) == Some(one))
     }
 
+    /// Returns whether a route is NULL or makes no legal topic. A correction can give its row any topic.
+    #[must_use]
+    pub fn is_unroutable(&self, route: Option<&[u8]>) -> bool {
+        match route {
+            Some(route) => self.routes.topic(route, &mut topic::TopicCache::default()).is_err(),
+            None => self.routes.only_topic().is_none(),
+        }
+    }
+
     /// Unstable. Returns whether a row of this topic is parked together with the rows of this route.
     #[doc(hidden)]
     #[must_use]

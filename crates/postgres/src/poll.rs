@@ -12,7 +12,7 @@
 //! | dead, sent | dead, sent | any |
 //!
 //! Dead, retrying and parked rows *block* the later rows of their key. A read finds that out in its own snapshot, so no
-//! instance has to remember it.
+//! instance has to remember it. The exception is a row whose route makes no legal topic: see `unroutable`.
 //!
 //! If the table has its own boolean or time for published rows, that column alone says whether a row is sent.
 //!
@@ -67,6 +67,7 @@ mod sweep;
 #[doc(hidden)]
 pub mod time;
 pub(crate) mod triggers;
+mod unroutable;
 #[doc(hidden)]
 pub mod waiting;
 #[doc(hidden)]

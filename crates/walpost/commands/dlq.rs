@@ -48,8 +48,8 @@ const PAGE: u32 = 1000;
 const UNUSED_ID: i64 = -1;
 
 /// Warns that a correction can reorder events, because later rows were parked by the row's former route and key.
-const CHANGED_ORDER: &str = "[dlq_changed_order] if you have changed a row's route or key, it can arrive after later \
-     events that have the new route and key";
+const CHANGED_ORDER: &str = "[dlq_changed_order] if you have changed a row's key, or a route that made a legal \
+     topic, the row can arrive after later events that have the new route and key";
 
 /// A `walpost dlq` subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]

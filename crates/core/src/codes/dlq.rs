@@ -75,6 +75,8 @@ section! {
     DLQ_ENTRY_IS_REFERENCE = "dlq_entry_is_reference": "The dead letter stores a reference. Add `--fetch`.";
     DLQ_ENTRY_UNSENDABLE = "dlq_entry_unsendable": "The dead letter cannot be turned into a record.";
     DLQ_REPLAY_FAILED = "dlq_replay_failed" (Passing): "A replayed dead letter failed again. Read its new reason.";
+    DLQ_WOULD_OVERTAKE = "dlq_would_overtake":
+        "The key has earlier dead letters under another route. Replay or drop those, and then replay this one.";
     DLQ_SOURCE_ROW_MISSING = "dlq_source_row_missing":
         "The referenced outbox row no longer exists. Insert it again, or drop the dead letter.";
     DLQ_SOURCE_ROW_CHANGED = "dlq_source_row_changed": "The referenced outbox row has changed. Add `--changed`.";
@@ -105,7 +107,7 @@ section! {
     DLQ_UNMARKED_IN_FRONT = "dlq_unmarked_in_front":
         "Earlier dead letters of its key block the selection. Replay or drop those.";
     DLQ_CHANGED_ORDER = "dlq_changed_order":
-        "A row with a corrected route or key can arrive after later events with that route and key.";
+        "A row that moves to another key, or from one legal topic to another, can arrive after later events.";
     DLQ_DROPS_DEFERRED = "dlq_drops_deferred":
         "The selection of `dlq drop` includes deferred events, which would go out by themselves. Use `--state failed`.";
     DLQ_PARKED_FOLLOW = "dlq_parked_follow": "Parked rows will be sent once the selection is dropped.";

@@ -412,7 +412,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 None => return Decision::Publish,
             },
         };
-        match self.dlq.limit_error(&cause, row) {
+        match self.dlq.limit_error(ticket, *identity, &cause, row) {
             None => Decision::DeadLetter(cause),
             Some(_) if cause != Cause::Parked && retry.is_some_and(|(_, retry_at)| now >= *retry_at) => {
                 Decision::PublishAlone

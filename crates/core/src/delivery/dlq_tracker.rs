@@ -196,7 +196,13 @@ impl DlqTracker {
     }
 
     /// Returns an error if dead-lettering this row would exceed a DLQ limit.
-    pub(super) fn limit_error(&self, cause: &Cause, row: &WalRow) -> Option<Failure> {
+    pub(super) fn limit_error(
+        &self,
+        ticket: Ticket,
+        identity: Identity,
+        cause: &Cause,
+        row: &WalRow,
+    ) -> Option<Failure> {
         match cause {
             Cause::Row(reason) | Cause::Route(reason) if cause.is_root() => {
                 if self.open.roots < self.policy.flood_limit {
@@ -204,7 +210,9 @@ impl DlqTracker {
                 }
                 Some(flood_limit_error(self.open.roots, self.uncommitted_writes, self.policy.flood_limit, reason))
             }
-            Cause::Route(reason) if self.exceeds_key_limit(row) => Some(key_limit_error(self.parked_keys(), reason)),
+            Cause::Route(reason) if self.exceeds_key_limit(ticket, identity, row) => {
+                Some(key_limit_error(self.parked_keys(), reason))
+            }
             Cause::Row(_) | Cause::Route(_) | Cause::Parked => {
                 let bytes = self.open.parked_bytes.saturating_add(row.stored_bytes(self.policy.keep));
                 // The first row is always admitted, because one that exceeds the limit by itself could never be parked.
@@ -216,10 +224,11 @@ impl DlqTracker {
         }
     }
 
-    fn exceeds_key_limit(&self, row: &WalRow) -> bool {
+    fn exceeds_key_limit(&self, ticket: Ticket, identity: Identity, row: &WalRow) -> bool {
         let Some((key, _)) = self.fields.key_texts(row) else { return false };
         let bytes = self.parked_keys().saturating_mul(key.len().max(USUAL_KEY_BYTES));
-        bytes >= MAX_KEYS * USUAL_KEY_BYTES && self.key_entries(row).is_none()
+        let place = Place::of(identity, row.commit_time);
+        bytes >= MAX_KEYS * USUAL_KEY_BYTES && self.key_entries(ticket, &place, row).is_none()
     }
 
     /// Returns whether any dead letter parks its key. A deferred row does so under every policy.
@@ -236,14 +245,15 @@ impl DlqTracker {
     pub(super) fn queue_write(&mut self, ticket: Ticket, identity: Identity, cause: Cause, row: &WalRow) {
         let is_root = cause.is_root();
         let is_follower = cause == Cause::Parked;
-        let waits_for_earlier = !is_follower || self.key_entries(row).is_some_and(|entries| entries.is_late);
-        let key = if is_root && self.skips_roots() { None } else { self.parking_key(row) };
+        let place = Place::of(identity, row.commit_time);
+        let waits_for_earlier =
+            !is_follower || self.key_entries(ticket, &place, row).is_some_and(|entries| entries.is_late);
+        let key = if is_root && self.skips_roots() { None } else { self.parking_key(ticket, &place, row) };
         if let Some(key) = &key {
             self.table_names.entry(row.head.relation_id()).or_default().insert(key.table.clone());
         }
         let parked_bytes = if is_root { 0 } else { row.stored_bytes(self.policy.keep) };
         let footprint = Footprint { key, is_root, is_deferred: cause.is_deferred(), parked_bytes };
-        let place = Place::of(identity, row.commit_time);
         self.open.add(&footprint, ticket, place);
         if let Some(entries) = footprint.key.as_ref().and_then(|key| self.open.key_entries_mut(key)) {
             if is_follower { entries.followers += 1 } else { entries.cancel_unparking() }

@@ -503,12 +503,12 @@ impl Poller {
         }
         // Every bucket that the instance still holds is busy now.
         self.backlogged.retain(|bucket| self.busy.contains_key(bucket));
-        let buckets: Vec<u8> = buckets.into_iter().map(|(bucket, _)| bucket).collect();
+        let (buckets, tokens): (Vec<u8>, Vec<i64>) = buckets.into_iter().unzip();
         self.reading = Some((now, buckets.clone()));
         self.next_read_at = now.after(Duration::from_hours(24));
         let limit = self.bucket_limit().within(Window { records: self.read_rows, bytes: usize::MAX });
         let skipped_keys = self.skipping.keys_for(&buckets, &self.publisher.batches, now);
-        Some(Request::Read(Read { buckets, limit, skipped_keys }))
+        Some(Request::Read(Read { buckets, tokens, limit, skipped_keys }))
     }
 
     fn bucket_limit(&self) -> Window {

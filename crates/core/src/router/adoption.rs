@@ -31,7 +31,10 @@ impl<'a> Adoption<'a> {
     /// Returns the route under which a row of this key and route stays in order with the earlier ones.
     pub fn join(&mut self, key: &[u8], route: Option<&[u8]>) -> Option<Bytes> {
         let routes = self.routes.entry(Bytes::copy_from_slice(key)).or_default();
-        if let Some(earlier) = routes.iter().find(|other| self.outbox.router.keeps_order(route, other.as_deref())) {
+        let router = &self.outbox.router;
+        let unroutable = routes.iter().find(|other| router.is_unroutable(other.as_deref()));
+        let ordered = || routes.iter().find(|other| router.keeps_order(route, other.as_deref()));
+        if let Some(earlier) = unroutable.or_else(ordered) {
             return earlier.clone();
         }
         let route = route.map(Bytes::copy_from_slice);

@@ -65,6 +65,11 @@ impl RowFields {
         }
     }
 
+    /// Returns whether a route of this table makes no legal topic.
+    pub(crate) fn is_unroutable(&self, table: &TableName, route: Option<&[u8]>) -> bool {
+        outbox::of_table(&self.outboxes, table).is_some_and(|outbox| outbox.router.is_unroutable(route))
+    }
+
     /// Returns the key and route text, or `None` if the row has no key.
     pub(crate) fn key_texts(&self, row: &WalRow) -> Option<KeyTexts> {
         let (key, route) = row.key_texts()?;

@@ -26,6 +26,7 @@ use super::PolledTable;
 use super::held::HeldOutcomes;
 use super::rejected::RejectedRows;
 use super::sql::NO_SORT;
+use super::unroutable::UnroutableRows;
 use crate::client::error::Error;
 use crate::client::sql::{Session, TextRow, abandon_plans};
 
@@ -38,7 +39,9 @@ const KEY: usize = 4;
 const ATTEMPTS: usize = 5;
 const IS_TIMED: usize = 6;
 const VERSION: usize = 7;
-const FIELDS: usize = 8;
+const WHOLE_KEY: usize = 8;
+const IS_UNROUTABLE: usize = 9;
+const FIELDS: usize = 10;
 
 /// The number of fields in the result of [`Reader::shape_query`].
 const SHAPE_FIELDS: usize = 3;
@@ -81,6 +84,7 @@ pub struct Reader {
     exclusions: String,
     /// The rows that cannot be claimed or made ready.
     rejected: RejectedRows,
+    unroutable: UnroutableRows,
 }
 
 /// The rows of one bucket that have arrived so far.
@@ -127,6 +131,7 @@ impl Reader {
             blocker_seen_at: None,
             exclusions: String::new(),
             rejected: RejectedRows::default(),
+            unroutable: UnroutableRows::default(),
             table,
         }
     }
@@ -173,6 +178,7 @@ impl Reader {
         read: &Read,
         now: Timestamp,
     ) -> Result<Option<Vec<Rows>>, Error> {
+        self.unroutable.begin_read(session, &self.table.sql, read).await?;
         let search = self.blocker_search();
         let select = if self.table.options.settings.is_ordered {
             self.statement(session, read, search)
@@ -206,6 +212,9 @@ impl Reader {
         session.visit(&statements, visit).await.and(outcome)?;
         if needs_lookups {
             self.blocker_seen_at = Some(Instant::now());
+            return Box::pin(self.read_in_full(session, read, now)).await;
+        }
+        if is_unchanged && !self.unroutable.confirm(session, &self.table.sql).await? {
             return Box::pin(self.read_in_full(session, read, now)).await;
         }
         let until = Instant::now() + SCHEMA_WAIT;
@@ -297,7 +306,12 @@ impl Reader {
         }
         let id: i64 = row.number(ID)?;
         let bytes: usize = (FIELDS..row.len()).filter_map(|index| row.text(index)).map(str::len).sum();
-        let routed = if row.is_true(IS_BLOCKED) { None } else { Some(self.route(&row, id, bytes, now)) };
+        let follows_unroutable = match row.text(WHOLE_KEY) {
+            Some(_) => self.unroutable.blocks(row.number(WHOLE_KEY)?, id, row.is_true(IS_UNROUTABLE)),
+            None => false,
+        };
+        let is_blocked = row.is_true(IS_BLOCKED) || follows_unroutable;
+        let routed = if is_blocked { None } else { Some(self.route(&row, id, bytes, now)) };
         let is_pending = matches!(routed, Some(Err(RouteError::Pending(_))));
         // `route_pending` replaces a pending error, or ends the bucket before its row.
         let record = routed.map(|routed| routed.map_err(RouteError::into_released));

@@ -12,6 +12,7 @@ use walpost_core::table::TableName;
 
 use super::time::TimeColumn;
 use super::triggers::Trigger;
+use super::unroutable::UnroutableSql;
 use super::{Columns, Options, Statuses};
 use crate::admin::inspect::Table;
 use crate::catalog_sql::oid_of;
@@ -57,6 +58,8 @@ pub(crate) struct Sql {
     pub(crate) bucket: String,
     /// The hash of a row's key, or NULL if it has none. It includes the route, unless routes may share their order.
     pub(crate) key: String,
+    /// Set if [`key`](Self::key) includes the route, and a failed row blocks later ones.
+    pub(super) unroutable: Option<UnroutableSql>,
     /// The text of a row's event ID, route and key, or NULL if the table has no such column.
     pub(super) texts: [String; 3],
     pub(super) is_open: String,
@@ -106,7 +109,11 @@ impl Sql {
         // An index expression must be immutable, and the text of an enum is not.
         let is_json = matches!(router.source(route), Source::Json(_));
         let is_immutable = is_json || shape.is_none_or(|shape| has_fixed_text(shape, route));
-        let seed = match router.has_independent_routes() && is_immutable {
+        let has_route_in_key = router.has_independent_routes() && is_immutable;
+        let is_parking = options.settings.is_ordered && options.settings.on_bad_row != OnBadRow::DeadLetter;
+        let unroutable =
+            (has_route_in_key && is_parking).then(|| UnroutableSql::new(router, &key, &value(route), is_json));
+        let seed = match has_route_in_key {
             // An unreadable route makes the key NULL, and the reader then rejects the row.
             true if is_json => format!("hashtext({})", value(route)),
             true => format!("hashtext(coalesce({}::text, ''))", value(route)),
@@ -135,6 +142,7 @@ impl Sql {
             name: quote_literal(&outbox.table.to_string()),
             bucket: format!("(coalesce(hashtextextended({key}::text, 0), {id}) & {})", BUCKETS - 1),
             key: format!("(hashtextextended({key}::text, {seed}))"),
+            unroutable,
             is_ready: format!("{is_open} AND {next} IS NULL"),
             is_timed: format!("{is_open} AND {next} < 'infinity'"),
             texts: [&names.table_field_event_id, route, &names.table_field_event_key].map(text),

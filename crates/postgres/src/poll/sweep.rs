@@ -40,7 +40,7 @@ pub struct Sweep {
 struct Heads {
     /// The number of keys that have one.
     count: u64,
-    /// A FROM item with the key and the ID of those that are parked, if any are.
+    /// A FROM item with the key and the ID of those that are parked and follow no unroutable row, if there are any.
     parked: Option<String>,
 }
 
@@ -69,18 +69,34 @@ impl PolledTable {
     /// Skips through the index from one key to the next, so a key with many parked rows costs no more than another.
     async fn heads(&self, session: &Session) -> Result<Heads, Error> {
         let sql @ Sql { key, is_parked, columns: Columns { id, .. }, .. } = &self.sql;
+        let whole_key = sql.whole_key();
+        let is_unroutable = sql.is_unroutable();
+        let mut heads =
+            "SELECT walpost_key, walpost_first, walpost_is_parked, walpost_whole_key, walpost_is_unroutable \
+                         FROM head"
+                .to_owned();
+        if sql.unroutable.as_ref().is_some_and(|unroutable| unroutable.lacks_key) {
+            let rows = sql.blocking_rows(&format!("{key} IS NULL AND {is_unroutable}"));
+            heads += &format!(" UNION ALL (SELECT NULL, {id}::int8, false, {whole_key}, true {rows})");
+        }
         let query = format!(
-            "WITH RECURSIVE head (walpost_key, walpost_first, walpost_is_parked, walpost_next_key) AS (
-                 SELECT NULL::int8, NULL::int8, false, '{lowest}'::int8
+            "WITH RECURSIVE head (
+                 walpost_key, walpost_first, walpost_is_parked, walpost_whole_key, walpost_is_unroutable, walpost_next_key
+             ) AS (
+                 SELECT NULL::int8, NULL::int8, false, NULL::int8, false, '{lowest}'::int8
                  UNION ALL
                  SELECT next.*, nullif(next.walpost_key, {highest}) + 1 FROM head, LATERAL (
-                     SELECT {key} AS walpost_key, {id}::int8 AS walpost_first, {is_parked} AS walpost_is_parked
+                     SELECT {key} AS walpost_key, {id}::int8 AS walpost_first, {is_parked} AS walpost_is_parked,
+                            {whole_key} AS walpost_whole_key, {is_unroutable} AS walpost_is_unroutable
                      {rows} LIMIT 1) AS next
              )
              SELECT count(walpost_key) AS count,
-                    (array_agg(walpost_key) FILTER (WHERE walpost_is_parked))[:{RELEASED_ROWS}] AS parked_keys,
-                    (array_agg(walpost_first) FILTER (WHERE walpost_is_parked))[:{RELEASED_ROWS}] AS parked_ids
-             FROM head",
+                    (array_agg(walpost_key) FILTER (WHERE is_free))[:{RELEASED_ROWS}] AS parked_keys,
+                    (array_agg(walpost_first) FILTER (WHERE is_free))[:{RELEASED_ROWS}] AS parked_ids
+             FROM (SELECT walpost_key, walpost_first,
+                          walpost_is_parked AND bool_or(walpost_is_unroutable AND walpost_is_parked IS NOT TRUE)
+                              OVER (PARTITION BY walpost_whole_key ORDER BY walpost_first) IS NOT TRUE AS is_free
+                   FROM ({heads}) AS heads) AS classified",
             lowest = i64::MIN,
             highest = i64::MAX,
             rows = sql.blocking_rows(&format!("{key} >= head.walpost_next_key")),

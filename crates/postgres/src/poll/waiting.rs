@@ -44,7 +44,10 @@ impl PolledTable {
         if let Some(due) = due_column {
             time = format!("greatest({time}, {due})");
         }
-        let is_blocked = if self.options.settings.on_bad_row == OnBadRow::DeadLetter { "false" } else { "dead > 0" };
+        let is_overtaking = self.options.settings.on_bad_row == OnBadRow::DeadLetter;
+        let is_blocked = if is_overtaking { "false" } else { "dead > 0 OR has_unroutable IS TRUE" };
+        let whole_key = self.sql.whole_key();
+        let is_unroutable = self.sql.is_unroutable();
         format!(
             "SELECT coalesce(sum(dead), 0) AS dead, coalesce(sum(parked), 0) AS parked,
                     coalesce(sum(retrying), 0) AS retrying,
@@ -53,8 +56,10 @@ impl PolledTable {
                     extract(epoch FROM now() - min(since)) AS oldest
              FROM (SELECT count(*) FILTER (WHERE {is_dead}) AS dead, count(*) FILTER (WHERE {is_parked}) AS parked,
                           count(*) FILTER (WHERE {is_timed}) AS retrying,
-                          min({time}) FILTER (WHERE {is_timed} AND isfinite({time})) AS since
-                   FROM {table} WHERE ({may_block}) AND {is_wanted} GROUP BY {key}) AS keys"
+                          min({time}) FILTER (WHERE {is_timed} AND isfinite({time})) AS since,
+                          bool_or(bool_or({is_dead} AND {is_unroutable})) OVER (PARTITION BY {whole_key})
+                              AS has_unroutable
+                   FROM {table} WHERE ({may_block}) AND {is_wanted} GROUP BY {key}, {whole_key}) AS keys"
         )
     }
 }

@@ -9,7 +9,7 @@
 //! **Only bad rows may fail.** A valid row may be parked behind another row of its key, and be replayed or dropped with
 //! it. It must never be recorded as failed, whatever the broker reports for its batch or its neighbours. This also
 //! applies to replays: a replay that fails turns a parked entry into a failed one, and a valid row has no reason to
-//! fail while the topics exist and are writable.
+//! fail while the topics exist and are writable, unless it would overtake a dead letter of another route.
 //!
 //! **Order**: a record must not overtake an older open dead letter of its key. A dropped dead letter blocks nothing.
 
@@ -146,6 +146,9 @@ impl Letters {
     pub(super) fn false_failure(&self, id: [u64; 2], row: &Expected) -> Option<String> {
         let Stored { entry, reason, .. } = self.dead_letters.get(&id)?;
         let reason = reason.as_deref().filter(|_| row.is_misfit == Some(false))?;
+        if reason.starts_with("[dlq_would_overtake]") {
+            return None;
+        }
         Some(format!("{row} is valid, but failed (its dead letter is {:?}): {reason}", entry.state))
     }
 

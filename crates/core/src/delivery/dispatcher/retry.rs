@@ -233,8 +233,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
         match disposition {
             Disposition::FailReplay(id) => self.return_replay(ticket, id, failure.reason.clone()),
             Disposition::DeadLetter(cause) => {
-                let Some(Item { origin: Origin::Log(row), .. }) = self.ledger.item(ticket) else { return };
-                match self.dlq.limit_error(&cause, row) {
+                let Some(Item { identity, origin: Origin::Log(row), .. }) = self.ledger.item(ticket) else { return };
+                match self.dlq.limit_error(ticket, *identity, &cause, row) {
                     None => self.begin_dead_letter(ticket, cause),
                     Some(limit_error) => {
                         let retry_at = now.after(self.backoff.next_wait());

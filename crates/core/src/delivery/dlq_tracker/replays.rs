@@ -9,9 +9,13 @@
 use std::ops::Bound;
 
 use super::open_entries::Footprint;
+use super::same_key::OlderQueues;
 use super::{DlqTracker, InventoryState};
+use crate::codes;
 use crate::dlq::probes::MAX_PROBES;
 use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey, Request, deferral};
+use crate::problem::Diagnostic;
+use crate::problem::hint::Hint;
 use crate::table::TableName;
 
 impl DlqTracker {
@@ -72,7 +76,8 @@ impl DlqTracker {
         if self.is_key_paused(dead_letter) {
             return;
         }
-        if request != Request::Drop && self.could_overtake(dead_letter) {
+        let older = dead_letter.parking_key.as_ref().map_or(OlderQueues::Empty, |key| self.older_queues(key));
+        if request != Request::Drop && (older == OlderQueues::Leaving || self.could_overtake(dead_letter)) {
             return self.pause_key(dead_letter.parking_key.clone());
         }
         let is_root = self.became_roots.contains(&id) || dead_letter.cause.is_root();
@@ -96,6 +101,9 @@ impl DlqTracker {
                 return self.queue_conclusion(id, Conclusion::Dropped);
             }
             (Request::Replay | Request::ReplayChanged, Some(reason)) => Err(reason.clone()),
+            (Request::Replay | Request::ReplayChanged, None) if older == OlderQueues::Waiting => {
+                Err(would_overtake(id))
+            }
             (Request::Replay | Request::ReplayChanged, None) => marked.with_full_row(),
         };
         match replay {
@@ -251,4 +259,13 @@ impl DlqTracker {
         }
         self.uncount(footprint);
     }
+}
+
+/// Returns why a replay has failed while its key has older dead letters in another queue.
+fn would_overtake(DeadLetterId(id): DeadLetterId) -> String {
+    let hint = Hint::new("once those are sent or dropped, run: ").walpost(format!("dlq replay --id {id}"));
+    Diagnostic::new(codes::DLQ_WOULD_OVERTAKE, "the event was not sent")
+        .cause("earlier events of its key are in the DLQ under another route")
+        .hint(hint)
+        .to_string()
 }

@@ -2,7 +2,11 @@
 //!
 //! A store orders only the dead letters of one [`ParkingKey`]. So a row takes the key of the open dead letters that
 //! it must follow, even if they have another route or its table's former name.
+//!
+//! A row whose route makes no legal topic may get any topic once it is corrected. Its queue therefore takes all later
+//! rows of its key, whatever their route. The key's other queues then have only older rows, and must be emptied first.
 
+use std::collections::BTreeMap;
 use std::iter::once;
 
 use bytes::Bytes;
@@ -15,11 +19,43 @@ use crate::port::Ticket;
 use crate::position::{Identity, Place};
 use crate::table::TableName;
 
+/// The open dead letters of one parking key, with the parts of that key.
+type OpenKey<'a> = (&'a TableName, &'a KeyTexts, &'a KeyEntries);
+
+/// The state of the older queues that a replay must not overtake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OlderQueues {
+    Empty,
+    /// Each has a replay or drop in progress.
+    Leaving,
+    Waiting,
+}
+
 impl DlqTracker {
     /// Returns the open dead letters that a row must follow.
-    pub(super) fn key_entries(&self, row: &WalRow) -> Option<&KeyEntries> {
-        let (_, _, entries) = self.open_key(row)?;
+    pub(super) fn key_entries(&self, ticket: Ticket, place: &Place, row: &WalRow) -> Option<&KeyEntries> {
+        let (_, _, entries) = self.open_key(ticket, place, row)?;
         Some(entries)
+    }
+
+    /// Returns the state of a key's other queues, if this queue's route makes no legal topic.
+    pub(super) fn older_queues(&self, ParkingKey { table, route, key }: &ParkingKey) -> OlderQueues {
+        let mut state = OlderQueues::Empty;
+        let Some(keys) = self.open.keys.get(table).filter(|_| self.policy.is_parking()) else { return state };
+        for ((_, other), entries) in queues_of(keys, key) {
+            let is_older = other != route
+                && entries.count > 0
+                && self.fields.is_unroutable(table, route.as_deref())
+                && !self.fields.is_unroutable(table, other.as_deref());
+            if !is_older {
+                continue;
+            }
+            if entries.active_replays == 0 {
+                return OlderQueues::Waiting;
+            }
+            state = OlderQueues::Leaving;
+        }
+        state
     }
 
     /// Returns whether an earlier session has settled a row, because it has stored a later row with the same key.
@@ -36,8 +72,8 @@ impl DlqTracker {
     }
 
     /// Returns the key for a row's dead letter.
-    pub(super) fn parking_key(&self, row: &WalRow) -> Option<ParkingKey> {
-        if let Some((table, (key, route), _)) = self.open_key(row) {
+    pub(super) fn parking_key(&self, ticket: Ticket, place: &Place, row: &WalRow) -> Option<ParkingKey> {
+        if let Some((table, (key, route), _)) = self.open_key(ticket, place, row) {
             return Some(ParkingKey { table: table.clone(), route: route.clone(), key: key.clone() });
         }
         // Copy the key, because it stays in memory while parked and a slice would keep the whole row alive.
@@ -53,7 +89,7 @@ impl DlqTracker {
         submitted.find(|write| write.ticket == ticket)?.footprint.key.as_ref()
     }
 
-    fn open_key(&self, row: &WalRow) -> Option<(&TableName, &KeyTexts, &KeyEntries)> {
+    fn open_key(&self, ticket: Ticket, place: &Place, row: &WalRow) -> Option<OpenKey<'_>> {
         if self.open.keys.is_empty() || !self.is_parking() {
             return None;
         }
@@ -61,11 +97,13 @@ impl DlqTracker {
         once(&row.head.table).chain(self.former_names(row)).find_map(|name| {
             let (table, keys) = self.open.keys.get_key_value(name)?;
             let (key, route) = &texts;
-            let of_key = keys.range((key.clone(), None)..).take_while(|((other, _), _)| other == key);
-            let mut ordered =
-                of_key.filter(|((_, other), _)| self.fields.keeps_order(row, route.as_deref(), other.as_deref()));
+            let unroutable = queues_of(keys, key).find(|((_, other), entries)| {
+                entries.blocks(ticket, place) && self.fields.is_unroutable(&row.head.table, other.as_deref())
+            });
+            let mut ordered = queues_of(keys, key)
+                .filter(|((_, other), _)| self.fields.keeps_order(row, route.as_deref(), other.as_deref()));
             // An earlier release may have parked several of these routes, each on its own.
-            let (texts, entries) = keys.get_key_value(&texts).or_else(|| ordered.next())?;
+            let (texts, entries) = unroutable.or_else(|| keys.get_key_value(&texts)).or_else(|| ordered.next())?;
             Some((table, texts, entries))
         })
     }
@@ -87,13 +125,14 @@ impl DlqTracker {
     ) -> Option<Ticket> {
         let last = wal_row(ledger, end)?;
         let (key, route) = self.fields.key_texts(last)?;
+        let is_unroutable = self.fields.is_unroutable(&last.head.table, route.as_deref());
         let mut undecided = ledger.first_undecided(from, end);
         while let Some(ticket) = undecided {
             if let Some(row) = wal_row(ledger, ticket)
                 && is_same_table(row, last)
                 && let Some((other_key, other_route)) = self.fields.key_texts(row)
                 && other_key == key
-                && self.fields.keeps_order(last, route.as_deref(), other_route.as_deref())
+                && (is_unroutable || self.fields.keeps_order(last, route.as_deref(), other_route.as_deref()))
             {
                 return Some(ticket);
             }
@@ -101,6 +140,14 @@ impl DlqTracker {
         }
         None
     }
+}
+
+/// Returns the queues of one key, which differ in their routes.
+fn queues_of<'a>(
+    keys: &'a BTreeMap<KeyTexts, KeyEntries>,
+    key: &Bytes,
+) -> impl Iterator<Item = (&'a KeyTexts, &'a KeyEntries)> {
+    keys.range((key.clone(), None)..).take_while(move |((other, _), _)| other == key)
 }
 
 /// Returns a ticket's row, unless it is a replay.

@@ -47,7 +47,8 @@ impl DlqTracker {
             return KeyStatus::Unparking { until: now.after(MAX_WAIT), needs_commit: false };
         }
         let place = Place::of(identity, row.commit_time);
-        let Some(entries) = self.key_entries(row).filter(|entries| entries.blocks(ticket, &place)) else {
+        let Some(entries) = self.key_entries(ticket, &place, row).filter(|entries| entries.blocks(ticket, &place))
+        else {
             return KeyStatus::Free;
         };
         match entries.unparking_until.filter(|until| now < *until) {

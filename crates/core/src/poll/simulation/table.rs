@@ -182,7 +182,7 @@ impl Table {
 
     /// Leaves out the `held` rows, whose outcomes the reader has not been able to store yet.
     pub(super) fn read(&mut self, read: &Read, held: &[i64], now: Moment) -> Vec<Rows> {
-        let Read { buckets, limit, skipped_keys } = read;
+        let Read { buckets, limit, skipped_keys, .. } = read;
         let (blockers, is_ordered) = (self.blockers(), self.settings.is_ordered);
         let mut result: BTreeMap<u8, Rows> = buckets.iter().map(|bucket| (*bucket, Rows::new(*bucket))).collect();
         self.last_claim += 1;

@@ -49,7 +49,8 @@ impl Reader {
         let cells = self.cells(None);
         Ok(session.planned(true, [wanted, expiry, token.to_string()], |[wanted, expiry, token]| {
             format!(
-            "SELECT {bucket}, false, {claim_token}, {id}, NULL, {attempt_count}, false, {version}, {cells} FROM {table}
+            "SELECT {bucket}, false, {claim_token}, {id}, NULL, {attempt_count}, false, {version}, NULL, false, {cells}
+             FROM {table}
              WHERE {is_timed} AND {bucket} = ANY ({wanted}) AND {next} = {expiry} AND {claim_token} = {token}
              ORDER BY 1, 4"
         )
@@ -73,7 +74,10 @@ impl Reader {
         let due = sql.due_rows_where(exclusions);
         let cells = self.cells(sql.due_time().as_deref());
         let fields = format!(
-            "{id} AS walpost_row_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {version}, {cells}"
+            "{id} AS walpost_row_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {version}, \
+             {}, {}, {cells}",
+            sql.whole_key(),
+            sql.is_unroutable()
         );
         let blocker = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key"));
         let has_any = format!("(SELECT true FROM {table} WHERE {may_block} ORDER BY {key}, {id} LIMIT 1)");
