@@ -30,7 +30,7 @@ fn erase_beside_a_relay(rig: &Rig, stored: impl Fn() -> String) {
     rig.insert(PERSON, 2, 2);
     insert_large(rig, "other", 0, 9_000);
     wait_for_open(rig, 4);
-    let preview = ["4 dead letters", "route order: 3 open … never be published … 1 sent or dropped", "dry run"];
+    let preview = ["4 dead letters", "route order: 3 open … to be dropped … 1 sent or dropped", "dry run"];
     rig.call(&["dlq", "erase", "--key", PERSON]).assert_said(0, &preview);
     assert_eq!(open(rig, &["--state", "waiting,dropped"]).len(), 5);
     assert!(stored().contains(PERSON));

@@ -121,7 +121,7 @@ fn polled_routes_that_share_a_topic_keep_the_order_of_a_key() {
     shop.rig.sql("SELECT walpost.enqueue('orderline', 'k', 'E', '2')");
     let parked = "SELECT count(*) FROM outbox WHERE next_attempt_at = 'infinity'";
     eventually("a parked row", || shop.rig.value(parked) == "1");
-    shop.call("dlq erase --key k --yes").assert_said(0, &["[dlq_row_in_flight] … 1 retrying row"]);
+    shop.call("dlq erase --key k --yes").assert_said(0, &["erased 2 rows"]);
 }
 
 #[test]

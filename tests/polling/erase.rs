@@ -15,7 +15,7 @@ fn erases_the_blocking_rows_of_one_key_and_unblocks_it() {
     rig.wait_for_count("status = 'sent'", 6);
     rig.wait_for_count("status = 'dead' OR next_attempt_at = 'infinity'", 3);
     let erase = |more: &[&str]| rig.call(&[&["dlq", "erase", "--key", "k1"], more].concat());
-    erase(&[]).assert_said(0, &["route invoice: 1 open", "route order: 2 open … never be published", "dry run"]);
+    erase(&[]).assert_said(0, &["route invoice: 1 open", "route order: 2 open … to be dropped", "dry run"]);
     erase(&["--outbox", "public.other", "--yes"]).assert_said(2, &["[outbox_not_configured]"]);
     rig.sql(
         "CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'; \

@@ -94,13 +94,14 @@ pub(super) enum Dlq {
     ///
     /// Marks dead letters to be dropped. The relay then publishes the rows that are parked behind them, unless you drop
     /// those too, for example with --key. Without --yes, the command only shows a preview.
-    /// In poll mode, it deletes the outbox rows.
+    /// In poll mode, it deletes the outbox rows. Exits with 5 if the relay has sent an event, or may still do so.
     #[command(mut_arg("state", state_help("unmarked; with --id or --key also replay")))]
     Drop(Marking),
     /// Cancel replay or drop requests that the relay has not processed yet
     ///
     /// This also cancels the automatic replay of parked rows. The dead letters, and the rows parked behind them, stay
-    /// in the DLQ until you mark them again. Without --yes, the command only shows a preview.
+    /// in the DLQ until you mark them again. Exits with 5 if a running relay may have begun a request, which then stays
+    /// as it is. Without --yes, the command only shows a preview.
     #[command(mut_arg("state", state_help("replay and drop")))]
     Unmark(Marking),
 }

@@ -13,6 +13,7 @@ mod poll;
 mod queue;
 mod show;
 mod table;
+mod too_late;
 
 use std::io::IsTerminal as _;
 
@@ -26,6 +27,7 @@ use walpost_core::problem::hint::Hint;
 use walpost_core::rows::Name;
 use walpost_postgres::dlq::RowReader;
 
+use self::too_late::{PendingDrop, PendingUnmark};
 use super::Outcome;
 use crate::backends::dlq;
 use crate::backends::dlq_admin::AnyDlqAdmin;
@@ -136,7 +138,7 @@ pub(crate) async fn dlq_with(settings: Settings, mut action: Dlq, note: Option<S
             let rows = fetches.then(|| dlq::reader(&settings));
             show(&mut admin, &settings, (id, form), rows).await
         }
-        Dlq::Mark(marking) => mark(&mut admin, marking, settings.dead_letter().policy().is_parking(), &audit).await,
+        Dlq::Mark(marking) => mark(&mut admin, marking, &settings, &audit).await,
     }
 }
 
@@ -383,22 +385,27 @@ fn reject_empty_time_range(filter: &Filter) -> Result<(), CommandError> {
     Ok(())
 }
 
-async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audit: &Audit<'_>) -> Outcome {
+async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, settings: &Settings, audit: &Audit<'_>) -> Outcome {
     let has_dropped_unreadable = drop_unreadable(admin, &marking, audit).await?;
-    let Marking { filter, with_those_behind, mark, is_meant, .. } = marking;
+    let Marking { mut filter, with_those_behind, mark, is_meant, .. } = marking;
+    let keeps_order = settings.dead_letter().policy().is_parking();
+    let spinner = progress::wait("selecting the dead letters");
+    let pending = match mark {
+        Mark::Drop if is_meant => Pending::Drop(PendingDrop::read(settings, admin, &filter).await?),
+        Mark::Nothing => Pending::Unmark(PendingUnmark::read(settings, admin, &mut filter).await?),
+        Mark::Drop | Mark::Replay | Mark::ReplayChanged => Pending::Nothing,
+    };
     // Without parking, later events overtake a dead letter, so nothing waits behind it.
     let selection = Selection { filter, with_those_behind: with_those_behind && keeps_order };
-    let spinner = progress::wait("selecting the dead letters");
     let affected = admin.preview(&selection).await?;
     drop(spinner);
-    let count: i64 = affected.iter().map(|affected| affected.letters).sum();
-    if count == 0 && has_dropped_unreadable {
-        return Ok(Exit::Success);
-    }
-    if count == 0 {
-        output::report(
-            Hint::new("[dlq_no_match] no open dead letter matches; to list the open ones, run: ").walpost("dlq list"),
-        );
+    if affected.is_empty() {
+        pending.confirm(admin).await?;
+        pending.reject_left_out()?;
+        if !has_dropped_unreadable {
+            let line = Hint::new("[dlq_no_match] no open dead letter matches; to list the open ones, run: ");
+            output::report(line.walpost("dlq list"));
+        }
         return Ok(Exit::Success);
     }
     // Compute the hints before marking, because the relay may send or drop the dead letters immediately.
@@ -407,30 +414,72 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
         hints.extend(deferred::drop_warning(admin, &selection.filter).await?);
     }
     if !is_meant {
-        report!("would {}, in {}:", describe_action(mark, count), super::counted(affected.len() as u64, "key"));
-        table::affected(affected.get(..PREVIEW_KEYS).unwrap_or(&affected)).iter().for_each(|line| say!("{line}"));
-        if affected.len() > PREVIEW_KEYS {
-            report!("… and {} more", affected.len() - PREVIEW_KEYS);
-        }
+        print_preview(mark, &affected, hints);
+    } else if let count @ 1.. = apply(admin, &selection, mark, &pending, audit).await? {
+        output::report(describe_result(mark, count));
         hints.into_iter().for_each(output::report);
-        report!("dry run, nothing was marked; to apply, add --yes");
-        return Ok(Exit::Success);
+    } else {
+        let line = Hint::new("[dlq_unchanged] nothing changed, because the dead letters are already in that state");
+        output::report(line.also("to list them, run: ").walpost("dlq list"));
     }
+    pending.reject_left_out()?;
+    Ok(Exit::Success)
+}
+
+/// A request that can come too late for a running relay.
+enum Pending<'a> {
+    Drop(PendingDrop<'a>),
+    Unmark(PendingUnmark<'a>),
+    Nothing,
+}
+
+impl Pending<'_> {
+    /// Fails unless the relay will follow the marks that were just set.
+    async fn confirm(&self, admin: &mut AnyDlqAdmin) -> Result<(), CommandError> {
+        match self {
+            Self::Drop(pending) => pending.confirm(admin).await,
+            Self::Unmark(pending) => pending.reject_new_relay().await,
+            Self::Nothing => Ok(()),
+        }
+    }
+
+    /// Fails if the request has left out some of the selected dead letters.
+    fn reject_left_out(&self) -> Result<(), CommandError> {
+        match self {
+            Self::Unmark(pending) => pending.reject_begun(),
+            Self::Drop(_) | Self::Nothing => Ok(()),
+        }
+    }
+}
+
+fn print_preview(mark: Mark, affected: &[Affected], hints: Vec<Hint>) {
+    let count: i64 = affected.iter().map(|affected| affected.letters).sum();
+    report!("would {}, in {}:", describe_action(mark, count), super::counted(affected.len() as u64, "key"));
+    table::affected(affected.get(..PREVIEW_KEYS).unwrap_or(affected)).iter().for_each(|line| say!("{line}"));
+    if affected.len() > PREVIEW_KEYS {
+        report!("… and {} more", affected.len() - PREVIEW_KEYS);
+    }
+    hints.into_iter().for_each(output::report);
+    report!("dry run, nothing was marked; to apply, add --yes");
+}
+
+/// Sets the marks, and returns how many have changed.
+async fn apply(
+    admin: &mut AnyDlqAdmin,
+    selection: &Selection,
+    mark: Mark,
+    pending: &Pending<'_>,
+    audit: &Audit<'_>,
+) -> Result<i64, CommandError> {
     let first = admin.list(&audit::first_of(&selection.filter), -1).await?;
     let ids: Vec<i64> = first.iter().map(|listed| listed.id).collect();
     let entry = audit::begin(audit, mark, &selection.filter, &ids).await;
     let spinner = progress::wait("marking the dead letters");
-    let count = admin.mark(&selection, mark, &operator_name(&Process)).await?;
+    let count = admin.mark(selection, mark, &operator_name(&Process)).await?;
     drop(spinner);
-    entry.finish(count.unsigned_abs()).await;
-    if count == 0 {
-        let line = Hint::new("[dlq_unchanged] nothing changed, because the dead letters are already in that state");
-        output::report(line.also("to list them, run: ").walpost("dlq list"));
-        return Ok(Exit::Success);
-    }
-    output::report(describe_result(mark, count));
-    hints.into_iter().for_each(output::report);
-    Ok(Exit::Success)
+    let confirmed = pending.confirm(admin).await;
+    entry.end(count.unsigned_abs(), confirmed.is_ok()).await;
+    confirmed.map(|()| count)
 }
 
 /// Describes what was marked and what happens next.
@@ -443,14 +492,13 @@ fn describe_result(mark: Mark, count: i64) -> Hint {
         ))
         .walpost("dlq list"),
         Mark::Drop => Hint::new(format!(
-            "{entries} marked to be dropped\na running relay drops them within seconds; to see any that remain, run: "
+            "{entries} marked to be dropped\nthe relay starts no further attempt; to see any that it has not removed \
+             yet, run: "
         ))
         .walpost("dlq list --state drop"),
-        Mark::Nothing => Hint::new(format!(
-            "{entries} unmarked\nfailed and parked events stay in the DLQ until you mark them again, but the relay \
-             finishes any that it has begun to send or drop; to see those, run: "
-        ))
-        .walpost("dlq list --state sent,dropped"),
+        Mark::Nothing => {
+            Hint::new(format!("{entries} unmarked\nfailed and parked events stay in the DLQ until you mark them again"))
+        }
     }
 }
 

@@ -88,8 +88,8 @@ section! {
         "`dlq erase` left dead letters that have, or may have, the key. Follow the hint, and run it again.";
     DLQ_ERASE_AMBIGUOUS = "dlq_erase_ambiguous":
         "The key has dead letters in several outboxes or routes. Narrow the erasure with `--route` or `--outbox`.";
-    DLQ_ROW_IN_FLIGHT = "dlq_row_in_flight":
-        "A polling relay can still send a retrying row that it has read before a drop or an erasure.";
+    DLQ_TOO_LATE = "dlq_too_late":
+        "The relay has sent the event, or may have begun to. See [cancelled requests](dlq-details.md#cancelled-requests).";
     DLQ_ROW_LARGE = "dlq_row_large" (Passing):
         "The relay is about to store or send a very large row. If it then runs out of memory, raise its limit.";
     DLQ_ROWS_FILTERED = "dlq_rows_filtered" (Passing): "The relay dropped deferred rows that its filters now exclude.";

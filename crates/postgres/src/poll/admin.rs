@@ -215,6 +215,34 @@ impl PolledTable {
         session.text_row(&statement).await?.number(0)
     }
 
+    /// Counts the retrying rows of a filter that a running relay may have read for their next attempt.
+    pub async fn count_sending(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
+        let statement = format!(
+            "SELECT count(*) FROM (SELECT {} AS is_sending {}) AS selected WHERE is_sending",
+            self.is_sending(),
+            self.selected(filter)
+        );
+        session.text_row(&statement).await?.number(0)
+    }
+
+    /// Returns a view in which no filter matches those rows.
+    #[must_use]
+    pub fn without_sending(&self) -> Self {
+        let mut table = self.clone();
+        table.sql.may_block = format!("({}) AND {} IS NOT TRUE", self.sql.may_block, self.is_sending());
+        table
+    }
+
+    /// A row stays due or claimed until its attempt has ended. The extra second lets a deletion commit first.
+    fn is_sending(&self) -> String {
+        let Sql { is_timed, columns: Columns { status, .. }, statuses, .. } = &self.sql;
+        let mut may_be_read = self.sql.is_due("(clock_timestamp() + interval '1 second')");
+        if !self.options.settings.is_ordered {
+            may_be_read = format!("{may_be_read} OR {status} = {}", statuses.processing);
+        }
+        format!("({is_timed} AND ({may_be_read}))")
+    }
+
     /// Unstable. Returns a view in which no filter matches a retrying row.
     #[doc(hidden)]
     #[must_use]
@@ -250,6 +278,13 @@ impl PolledTable {
             .text_row(&format!("SELECT count(*) FROM {table} AS o WHERE ({may_block}) OR (({is_open}) AND {is_older})"))
             .await?
             .number(0)
+    }
+
+    /// Counts the unsent rows whose time is so far ahead that WAL mode would not publish them.
+    pub async fn count_scheduled(&self, session: &Session) -> Result<u64, Error> {
+        let Sql { table, is_timed, .. } = &self.sql;
+        let is_near = self.sql.is_due("(now() + interval '1 minute')");
+        session.text_row(&format!("SELECT count(*) FROM {table} WHERE {is_timed} AND NOT ({is_near})")).await?.number(0)
     }
 
     /// Unstable. Returns whether an instance has ever polled the table.

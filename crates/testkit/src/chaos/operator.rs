@@ -326,6 +326,8 @@ impl Shared {
         deeds.commands += 1;
         let problem = match ended {
             Ok(ended) if ended.code() == Some(0) => return Some(ended.output),
+            // This operator races with the relay on purpose.
+            Ok(ended) if ended.log.contains("[dlq_too_late]") => return Some(ended.output + &ended.log),
             Ok(ended) => {
                 let stderr = ended.log.trim();
                 let has_message = stderr.contains(' ') && !stderr.contains("panicked") && ended.code().is_some();

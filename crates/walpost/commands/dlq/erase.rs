@@ -10,9 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use walpost_core::dlq::DeadLetter;
-use walpost_core::dlq::admin::{Filter, Listed, Mark, Selection, State};
+use walpost_core::dlq::admin::{CauseKind, Filter, Listed, Mark, Selection, State};
 use walpost_core::dlq::deferral::UNLISTED_PREFIX;
 use walpost_core::protocol::pgoutput::Message;
+use walpost_core::router::adoption::Adoption;
+use walpost_core::router::outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::timelines::VisibleState;
 use walpost_postgres::client::sql;
@@ -20,6 +22,7 @@ use walpost_postgres::objects::RelayTable;
 use walpost_postgres::own_records::erased;
 use walpost_postgres::set_up::{self, Batch, Caller, Facts, Need, Wanted};
 
+use super::too_late::{self, POLL_INTERVAL, RelayWatch};
 use super::{audit, poll, printable};
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::dlq_admin::AnyDlqAdmin;
@@ -33,9 +36,6 @@ use crate::operations::setting_up::polled::Polled;
 
 use crate::operations::error::SetupError;
 use crate::progress;
-
-/// How often to check whether the relay has dropped the dead letters.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An ID that no dead letter has, because a filter without IDs matches all.
 const NO_ID: i64 = i64::MIN;
@@ -74,6 +74,9 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     admin.warnings().iter().for_each(|warning| complain!("{}", printable(warning)));
     let has_all_keys = reject_unknown_keys(&admin, options).await;
     let mut entries = admin.all(&options.filter()).await?;
+    if options.route.is_some() {
+        read_own_routes(settings, &mut admin, &mut entries).await?;
+    }
     options.warn_about_route(entries.iter().map(|entry| entry.route.as_deref()));
     entries.retain(|entry| options.has_route(entry.route.as_deref()));
     let mut matches = Matches::default();
@@ -104,18 +107,47 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     let later = admin.all(&filter).await?;
     record(settings, &mut admin, &later).await?;
     let erased = admin.erase_ended(&filter).await?.unsigned_abs();
-    history.end(erased, open == 0 && !admin.is_incomplete()).await;
+    let was_open: BTreeSet<i64> =
+        entries.iter().filter(|entry| entry.ended_at.is_none()).map(|entry| entry.id).collect();
+    let is_late = |entry: &&Listed| entry.state == State::Sent.word() && was_open.contains(&entry.id);
+    let sent: BTreeSet<i64> = later.iter().filter(is_late).map(|entry| entry.id).collect();
+    history.end(erased, open == 0 && sent.is_empty() && !admin.is_incomplete()).await;
     report!("erased {}", counted(erased, "dead letter"));
+    if !sent.is_empty() {
+        return Err(too_late::already_sent(&sent));
+    }
     reject_incomplete(&admin).and(has_all_keys)?;
-    if open > 0 {
-        let message = format!(
-            "[dlq_erase_incomplete] {} remained after {:?}: only a running relay can drop an open one, and the marks \
-             stay until it does; make sure that the relay is running, then run: {}",
-            counted(open, "open dead letter"),
-            options.wait,
-            options.command()
-        );
-        return Err(CommandError::with_message(Exit::Unreachable, message));
+    if open == 0 {
+        return Ok(());
+    }
+    let cause = if RelayWatch::open(settings).await.may_be_running().await {
+        "it may be too late, because the relay may be retrying a replay; restart the relay, which ends its retries"
+    } else {
+        "only a running relay can drop an open one, and the marks stay until it does; start the relay"
+    };
+    let message = format!(
+        "[dlq_erase_incomplete] {} remained after {:?}: {cause}, and then run: {}",
+        counted(open, "open dead letter"),
+        options.wait,
+        options.command()
+    );
+    Err(CommandError::with_message(Exit::Unreachable, message))
+}
+
+/// Gives each parked entry the route of its row, because it is listed with that of the dead letter that it follows.
+async fn read_own_routes(
+    settings: &Settings,
+    admin: &mut AnyDlqAdmin,
+    entries: &mut [Listed],
+) -> Result<(), CommandError> {
+    for entry in entries.iter_mut().filter(|entry| entry.cause == CauseKind::Parked.word()) {
+        let Some(outbox) = outbox::of_table(settings.all_outboxes(), &entry.outbox) else { continue };
+        let Some((_, mut dead_letter)) = admin.show(entry.id).await? else { continue };
+        Adoption::new(outbox).adopt(&mut dead_letter);
+        // A reference may lack the route, and so does an entry whose row was removed when it was sent.
+        if let Some(route) = dead_letter.parking_key.and_then(|key| key.route) {
+            entry.route = Some(String::from_utf8_lossy(&route).into_owned());
+        }
     }
     Ok(())
 }
@@ -230,16 +262,16 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
     }
     matches.print(options, "failed, retrying or parked row");
     report!("not erased: pending and sent outbox rows, published records, archives and backups");
-    poll::warn_about_retrying(table.count_retrying(&sql, &filter).await?);
     if !options.is_agreed {
         report!("dry run, nothing was erased; to apply, add --yes");
         return Ok(());
     }
     let history = options.begin(polled.settings, &ids).await;
-    let erased = poll::delete(&sql, polled.settings, &table, &filter, true, &history).await?;
-    report!("erased {}", counted(erased, "row"));
+    let deleted = poll::delete_in_time(&sql, polled.settings, &table, &filter, true, &history).await?;
+    report!("erased {}", counted(deleted.rows, "row"));
     let (failed, parked) = table.count_blocking(&sql, &filter).await?;
-    history.end_recorded(failed + parked == 0).await;
+    history.end_recorded(failed + parked == 0 && deleted.is_in_time()).await;
+    deleted.reject_late()?;
     if failed + parked > 0 {
         let message = format!(
             "[dlq_erase_incomplete] cannot erase {}: they failed or were parked during the deletion, or a trigger or \
@@ -304,7 +336,7 @@ impl Matches {
         report!("found {} with the key {}{route}{}", counted(total, noun), quoted(&options.key), printable(&outbox));
         for ((outbox, route), (open, ended)) in &self.0 {
             let route = route.as_ref().map(|route| format!(", route {route}")).unwrap_or_default();
-            let open = (*open > 0).then(|| format!("{open} open (will never be published)"));
+            let open = (*open > 0).then(|| format!("{open} open (to be dropped)"));
             let counts: Vec<_> =
                 open.into_iter().chain((*ended > 0).then(|| format!("{ended} sent or dropped"))).collect();
             report!("  {}: {}", printable(&format!("{outbox}{route}")), counts.join(", "));

@@ -3,24 +3,28 @@
 //! A replay or drop changes the rows at once. The relay then releases the rows that were parked behind them.
 
 use std::io::IsTerminal as _;
+use std::time::Instant;
 
 use serde::Serialize;
 use walpost_core::codes;
 use walpost_core::dlq::admin::{Filter, Mark};
+use walpost_core::problem::Diagnostic;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::Reason;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::dropped::DroppedRow;
 use walpost_postgres::poll::{Blocking, PolledTable};
+use walpost_postgres::retention::other_relays;
 
 use super::masking::Masking;
 use super::table::{EntryTable, Line};
+use super::too_late::{MAX_WAIT, POLL_INTERVAL};
 use super::{Dlq, DlqFormat, Marking, audit, json, printable, show, summarize};
 use crate::backends::dlq::drop_owner;
 use crate::commands::counted;
 use crate::config::Settings;
-use crate::exit::CommandError;
+use crate::exit::{CommandError, Exit};
 use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::history::{self, Audit};
@@ -31,21 +35,85 @@ use crate::output;
 /// The number of rows that a preview lists.
 const PREVIEW_ROWS: u32 = 20;
 
-/// Warns before retrying rows are deleted, because their next attempt may already be waiting in a relay's sink.
-pub(super) fn warn_about_retrying(rows: u64) {
-    if rows > 0 {
-        report!(
-            "warning: {} a running relay may have read {} for the next attempt, and can then send the event after \
-             its deletion; to rule that out, stop all instances first",
-            codes::DLQ_ROW_IN_FLIGHT,
-            counted(rows, "retrying row")
-        );
+/// What became of the rows that a drop or an erasure has selected.
+#[derive(Default)]
+pub(super) struct Deleted {
+    pub(super) rows: u64,
+    /// The rows that a relay may still be sending.
+    sending: u64,
+    /// The rows that were sent or became pending before they could be deleted.
+    escaped: u64,
+}
+
+impl Deleted {
+    pub(super) fn is_in_time(&self) -> bool {
+        self.sending + self.escaped == 0
     }
+
+    pub(super) fn reject_late(&self) -> Result<(), CommandError> {
+        if self.is_in_time() {
+            return Ok(());
+        }
+        let what = format!("it is too late to delete {}", counted(self.sending + self.escaped, "row"));
+        let failure = Diagnostic::new(codes::DLQ_TOO_LATE, what);
+        let failure = if self.escaped > 0 {
+            let cause = format!("the relay has published or released {} meanwhile", counted(self.escaped, "row"));
+            failure.cause(cause).hint("undo the effects in the consumers")
+        } else {
+            failure
+                .cause(format!("the relay has begun an attempt, which has not ended within {MAX_WAIT:?}"))
+                .hint("stop all instances, and run this command again")
+        };
+        Err(CommandError::because(Exit::Findings, failure))
+    }
+}
+
+/// Deletes the rows that match a filter. While a relay runs, a retrying row is deleted only between two attempts,
+/// because the relay sends a row that it has read even if the row is gone.
+pub(super) async fn delete_in_time(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &PolledTable,
+    filter: &Filter,
+    is_erased: bool,
+    entry: &history::Entry,
+) -> Result<Deleted, SetupError> {
+    let ids: Vec<i64> = table.blocking(sql, filter).await?.iter().map(|row| row.id).collect();
+    let selected = ids.len() as u64;
+    let mut deleted = Deleted::default();
+    if ids.is_empty() {
+        return Ok(deleted);
+    }
+    let filter = Filter { ids, ..filter.clone() };
+    let idle_rows = table.without_sending();
+    let started = Instant::now();
+    loop {
+        if !other_relays::has_live_pollers(sql, &table.outbox().table).await? {
+            deleted.rows += delete(sql, settings, table, &filter, is_erased, entry).await?;
+            deleted.sending = 0;
+            break;
+        }
+        // An attempt can begin or end during the deletion.
+        let was_sending = table.count_sending(sql, &filter).await?;
+        deleted.rows += delete(sql, settings, &idle_rows, &filter, is_erased, entry).await?;
+        if deleted.rows >= selected {
+            return Ok(Deleted { sending: 0, ..deleted });
+        }
+        deleted.sending = was_sending.max(table.count_sending(sql, &filter).await?);
+        if deleted.sending == 0 || started.elapsed() >= MAX_WAIT {
+            break;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let (failed, parked) = table.count_blocking(sql, &filter).await?;
+    deleted.escaped = selected.saturating_sub(deleted.rows + failed + parked);
+    deleted.sending = deleted.sending.min(failed);
+    Ok(deleted)
 }
 
 /// Records the rows that match a filter as dropped or erased, deletes them, and returns their number. The
 /// entry of the audit trail gets that number too.
-pub(super) async fn delete(
+async fn delete(
     sql: &sql::Session,
     settings: &Settings,
     table: &PolledTable,
@@ -190,9 +258,6 @@ impl Admin<'_> {
         let Marking { filter, mark, is_meant, .. } = marking;
         let (failed, parked) = self.table.count_blocking(&self.sql, filter).await?;
         let drops = *mark == Mark::Drop;
-        if drops {
-            warn_about_retrying(self.table.count_retrying(&self.sql, filter).await?);
-        }
         let count = if drops { failed + parked } else { failed };
         if *mark == Mark::ReplayChanged && count > 0 && keeps_order(self.settings.poll()) {
             report!("{}", super::CHANGED_ORDER);
@@ -226,12 +291,13 @@ impl Admin<'_> {
         let ids: Vec<i64> = first.iter().map(|row| row.id).collect();
         let entry = audit::begin(audit, mark, filter, &ids).await;
         if mark == Mark::Drop {
-            let count = delete(&self.sql, self.settings, &self.table, filter, false, &entry).await?;
-            entry.end_recorded(true).await;
+            let deleted = delete_in_time(&self.sql, self.settings, &self.table, filter, false, &entry).await?;
+            entry.end_recorded(deleted.is_in_time()).await;
             report!(
                 "deleted {}; a running relay now publishes any parked rows with the same key",
-                counted(count, "row")
+                counted(deleted.rows, "row")
             );
+            deleted.reject_late()?;
         } else {
             let count = self.table.replay(&self.sql, filter).await?;
             entry.finish(count).await;
