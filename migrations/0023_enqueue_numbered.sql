@@ -59,7 +59,7 @@ CREATE OR REPLACE FUNCTION walpost.enqueue(
     correlation_id text        DEFAULT NULL,
     causation_id   text        DEFAULT NULL,
     message_id     uuid        DEFAULT NULL,
-    -- Poll mode publishes the event no earlier than this. WAL mode ignores it.
+    -- Poll mode publishes the event no earlier than this. WAL mode cannot delay an event.
     not_before     timestamptz DEFAULT NULL,
     -- Waits for other transactions that locked this key, so that the key's rows get their IDs in commit order.
     lock_key       boolean     DEFAULT false,

@@ -14,11 +14,14 @@ mod polling;
 mod recovery;
 mod references;
 mod safe_output;
+mod scheduled;
 mod stale_statistics;
 mod store;
 mod takeover;
+mod too_late;
 mod topic;
 mod transactions;
+mod unroutable;
 
 use std::future::Future;
 

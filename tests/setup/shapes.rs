@@ -46,11 +46,9 @@ fn messages_are_published_in_order_with_the_rows_of_their_transaction() {
         &["BEGIN;", &emit(true, "outbox", &event(101)), row, &emit(true, "outbox", &event(102)), "COMMIT;"].concat(),
     );
     rig.sql(&["BEGIN;", &emit(true, "outbox", &event(103)), "ROLLBACK;"].concat());
-    rig.sql(
-        &[emit(false, "outbox", &event(104)), emit(true, "other", &event(105)), emit(true, "outbox", "{")].concat(),
-    );
+    rig.sql(&[emit(true, "other", &event(105)), emit(true, "outbox", "{")].concat());
     rig.sql(&emit(true, "outbox", &event(106)));
-    rig.catch_up().assert_said(0, &["[message_not_transactional]"]);
+    rig.catch_up();
     rig.catch_up();
     let records = rig.consumer().read_to_end(LIMIT).unwrap().to_vec();
     assert_eq!(ids(&records), ["101", "1", "102", "106"]);

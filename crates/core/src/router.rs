@@ -34,6 +34,7 @@ pub mod outbox;
 pub mod own_headers;
 mod placement;
 pub(crate) mod row_fields;
+mod schedule;
 #[doc(hidden)]
 pub mod shape;
 #[doc(hidden)]

@@ -44,7 +44,7 @@ fn plain(pattern: &str) -> Option<String> {
 pub(crate) fn write_prefix(prefix: &str, draft: &mut Draft) {
     draft.comment(INCLUDE_LIST);
     draft.check(
-        "walpost matches the prefix in its exact case, skips messages that are not transactional, and treats the \
+        "walpost matches the prefix in its exact case, dead-letters messages that are not transactional, and treats the \
          payload member like a json column. Compare the records with `walpost shadow`.",
     );
     draft.key("message_prefix", prefix);

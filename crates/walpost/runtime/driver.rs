@@ -25,18 +25,14 @@ use report::Report;
 pub(crate) use throttled_log::LossLog;
 use throttled_log::{ConclusionLog, DeadLetterLog};
 use tokio::time::{Sleep, sleep_until};
-use walpost_core::codes;
 use walpost_core::diagnostics::failure::Failure;
 use walpost_core::port::{Source, Ticket, TransactionalSink, Window};
-use walpost_core::problem::finding::Finding;
-use walpost_core::problem::lasting::Lifetime;
 use walpost_core::protocol::frame::Frame;
 use walpost_core::wal::session::options::Options;
 use walpost_core::wal::session::{Cause, End, Session};
 
 use crate::runtime::signals;
 pub use crate::telemetry::clock::Clock;
-use crate::telemetry::findings::raise_once;
 use crate::telemetry::recorder::Recorder;
 
 /// The outcome of driving a session.
@@ -156,8 +152,6 @@ where
         conclusion_log: ConclusionLog::default(),
         loss_log: LossLog::default(),
         has_logged_poll_failure: false,
-        skipped_messages: 0,
-        early_rows: 0,
         is_stopping: false,
         end: None,
     };
@@ -189,9 +183,6 @@ struct Driver<'a, S: Source> {
     loss_log: LossLog,
     /// Whether the failure to read replay requests has been logged.
     has_logged_poll_failure: bool,
-    /// The session's counts of these two mistakes of a writer, when they were last reported.
-    skipped_messages: u64,
-    early_rows: u64,
     is_stopping: bool,
     end: Option<End>,
 }
@@ -276,26 +267,6 @@ impl<S: Source> Driver<'_, S> {
             self.loss_log.record(lossy, now);
         }
         self.conclusion_log.tick(now);
-        self.report_writers();
-    }
-
-    /// Reports the events that their writers expect to be handled differently.
-    fn report_writers(&mut self) {
-        let skipped_messages = self.session.non_transactional_messages();
-        if skipped_messages > self.skipped_messages {
-            self.skipped_messages = skipped_messages;
-            let message = "skipping non-transactional messages that have an outbox's prefix";
-            let remedy = "pass true as the first argument of pg_logical_emit_message";
-            raise_once(Finding::warning(codes::MESSAGE_NOT_TRANSACTIONAL, "outbox", message, remedy), Lifetime::HOUR);
-        }
-        let early_rows = self.session.early_rows();
-        if early_rows > self.early_rows {
-            self.early_rows = early_rows;
-            let message = "publishing a row at once although it is scheduled for later, because WAL mode ignores \
-                           not_before and next_attempt_at";
-            let remedy = "use poll mode for scheduled events";
-            raise_once(Finding::warning(codes::SCHEDULE_IGNORED, "outbox", message, remedy), Lifetime::HOUR);
-        }
     }
 
     fn set_timer(&self, mut timer: Pin<&mut Sleep>) {

@@ -5,7 +5,7 @@ use walpost_testkit::destinations::Reply;
 use walpost_testkit::relay::{Relay, Says as _};
 use walpost_testkit::servers::shared_postgres;
 
-use super::{received, shop_and_receiver, start, stop};
+use super::{shop_and_receiver, start, stop};
 use crate::support::rig::{LIMIT, Rig, eventually, while_locked};
 use crate::support::telemetry::value;
 
@@ -20,22 +20,6 @@ pub(super) fn assert_shown(rig: &Rig, relay: &Relay, code: &str) {
     let page: Value = serde_json::from_str(&relay.get("/status.json", LIMIT).unwrap().body).unwrap();
     assert_eq!((&page["level"], &page["problems"][0]["codes"][0]), (&"warning".into(), &code.into()));
     rig.status_of(relay, &[]).assert_said(0, &[&format!("warning: … [{code}]"), "healthy, but it has 1 warning"]);
-}
-
-#[test]
-fn an_ignored_schedule_reaches_the_metrics_the_page_and_status() {
-    let (mut shop, receiver) = shop_and_receiver("poll");
-    shop.rig.sql("DELETE FROM walpost.destination");
-    shop.set("source", "mode", "'wal'");
-    shop.rig.init();
-    let relay = start(&shop);
-    shop.rig.sql("SELECT walpost.enqueue('order', 'k', 'E', '1', not_before => now())");
-    shop.call("wait").assert_success();
-    assert!(!relay.log().says("[schedule_ignored]"));
-    shop.rig.sql("SELECT walpost.enqueue('order', 'k', 'E', '1', not_before => now() + '7 days')");
-    assert_shown(&shop.rig, &relay, "schedule_ignored");
-    shop.call("wait").assert_success();
-    assert_eq!(received(&receiver), 2);
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn invalid_row_is_dead_lettered_with_its_reason_and_parks_only_its_key() {
     // arrives before the client has the topic's metadata.
     rig.sql(
         "INSERT INTO placed VALUES (21, 'order', 'k', 'p', 1, 99), (22, 'order', 'k', 'p', 1, 0), (23, 'order', 'l', 'p', 1, 1);
-         INSERT INTO routed VALUES (1, 'no topic', 'k', 'p'), (2, 'no topic', 'k', 'p'), (4, NULL, 'k', 'p');
+         INSERT INTO routed VALUES (1, 'no topic', 'k', 'p'), (2, 'no topic', 'k', 'p'), (4, NULL, 'l', 'p');
          INSERT INTO keyed VALUES (11, 'order', 'k', 'p', 'NaN'), (12, 'order', 'k', 'p', 'NaN'), (13, 'order', 'k', 'p', 2);
          INSERT INTO plain VALUES (31, 'order', 'k', 'p'), (32, 'order', 'NaN', 'p')",
     );
@@ -66,7 +66,7 @@ fn invalid_row_is_dead_lettered_with_its_reason_and_parks_only_its_key() {
     let expected = [
         ["1", "routed", "row", "no topic", "k", "-", "[topic_name_invalid]"],
         ["2", "routed", "parked", "no topic", "k", "-", "-"],
-        ["4", "routed", "row", "-", "k", "-", "aggregatetype"],
+        ["4", "routed", "row", "-", "l", "-", "aggregatetype"],
         ["11", "keyed", "row", "order", "NaN", "-", "[value_unreadable]"],
         ["12", "keyed", "parked", "order", "NaN", "-", "-"],
         ["21", "placed", "row", "order", "k", &rig.topic("order"), "[record_partition_missing] … 99"],

@@ -18,8 +18,8 @@ section! {
         "Rows have a value that differs from one in a filter only in case or padding. List that spelling too.";
     ROWS_UNCLAIMED = "rows_unclaimed" (Lasting):
         "Several relays have include lists, and rows have a value that is in none. Add it to one.";
-    SCHEDULE_IGNORED = "schedule_ignored" (Lasting):
-        "A row has a `not_before` in the future, but WAL mode publishes it at once. Use poll mode.";
+    ROW_SCHEDULED = "row_scheduled":
+        "WAL mode cannot wait for a row's `not_before`. Replay the dead letter at that time, or use poll mode.";
     OUTBOX_ROWS_DELETED = "outbox_rows_deleted":
         "Rows are deleted from the outbox. The stream has them, but a fill would not.";
     ROWS_FILTERED = "rows_filtered": "The [filters](outboxes.md#filters) exclude rows, which this relay never publishes.";
@@ -51,8 +51,8 @@ section! {
     JSON_FIELD_MISSING = "json_field_missing": "The JSON field for the payload or the ID has no value.";
     HEADERS_INVALID = "headers_invalid": "The value of `headers_column` is not a JSON object, or has too many members.";
     MESSAGE_INVALID = "message_invalid": "A logical message is not a JSON object, or lacks a required member.";
-    MESSAGE_NOT_TRANSACTIONAL = "message_not_transactional" (Lasting):
-        "A logical message was skipped. Pass `true` as the first argument of `pg_logical_emit_message`.";
+    MESSAGE_NOT_TRANSACTIONAL = "message_not_transactional":
+        "A logical message may have been rolled back. Pass `true` as the first argument of `pg_logical_emit_message`.";
 }
 
 section! {

@@ -33,6 +33,7 @@ use super::attempts::RetryLimits;
 use super::bisection::{Bisection, Part};
 use super::dlq_tracker::{DlqCommand, DlqTracker, KeyStatus};
 use super::throttle::Throttle;
+use crate::codes;
 use crate::delivery::ledger::{Item, Ledger, Origin, Report};
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request, deferral};
@@ -52,6 +53,8 @@ pub(crate) struct Dispatcher<P> {
     window: Window,
     /// An item that exceeds the window, and waits for pending records to settle.
     overflow: Option<Item>,
+    /// The position after the next item to enter the ledger, if that item belongs to no transaction.
+    pub(crate) standalone_end: Option<P>,
     flow: Flow,
     backoff: Backoff,
     /// Set while the sink's queue is full or the rate limit is reached. Publishing resumes at this time, or earlier on a delivery report.
@@ -114,6 +117,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             capacity,
             window: capacity,
             overflow: None,
+            standalone_end: None,
             flow: Flow::Normal,
             backoff,
             full_until: None,
@@ -404,6 +408,10 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let rejection = retry.map(|(cause, _)| cause).or_else(|| self.bisection.rejection(*identity));
         let cause = match (made, rejection) {
             (Err(error), _) if deferral::is_unlisted(&error.reason) => Cause::Route(error.reason.clone()),
+            // As a parked entry, it would be published without anybody's decision.
+            (Err(error), _) if codes::MESSAGE_NOT_TRANSACTIONAL.is_code_of(&error.reason) => {
+                Cause::Row(error.reason.clone())
+            }
             _ if status == KeyStatus::Parked => Cause::Parked,
             (Err(error), _) => Cause::Row(error.reason.clone()),
             (Ok(_), Some(cause)) => cause.clone(),

@@ -172,7 +172,7 @@ struct Boundary<P> {
     /// The number of WAL rows up to the end of the transaction.
     events: u64,
     commit_end: P,
-    commit_time: Timestamp,
+    commit_time: Option<Timestamp>,
 }
 
 impl<P: Copy + Ord> Ledger<P> {
@@ -231,6 +231,11 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// Records the end of a transaction. The watermark moves there once all rows issued so far are settled.
     pub fn close_transaction(&mut self, commit_end: P, commit_time: Timestamp) {
+        self.close_at(commit_end, Some(commit_time));
+    }
+
+    /// Like [`close_transaction`](Self::close_transaction). Without a commit, the watermark keeps its time.
+    pub(crate) fn close_at(&mut self, commit_end: P, commit_time: Option<Timestamp>) {
         let end_ticket = self.next_ticket().0;
         let boundary = Boundary { end_ticket, events: self.events, commit_end, commit_time };
         match self.boundaries.back_mut() {
@@ -442,7 +447,7 @@ impl<P: Copy + Ord> Ledger<P> {
     /// Returns the commit time of the oldest transaction that is fully received but not fully settled.
     #[must_use]
     pub fn oldest_commit_time(&self) -> Option<Timestamp> {
-        self.boundaries.front().map(|boundary| boundary.commit_time)
+        self.boundaries.iter().find_map(|boundary| boundary.commit_time)
     }
 
     /// Returns the end of the oldest complete transaction that the watermark has not passed.
@@ -538,7 +543,7 @@ impl<P: Copy + Ord> Ledger<P> {
     fn move_watermark_to(&mut self, boundary: Boundary<P>) {
         self.watermark = Watermark {
             position: self.watermark.position.max(boundary.commit_end),
-            commit_time: Some(boundary.commit_time),
+            commit_time: boundary.commit_time.or(self.watermark.commit_time),
             events: boundary.events,
         };
     }

@@ -17,6 +17,7 @@ use super::extraction::Extraction;
 use super::filter::{BoundFilter, Filter};
 use super::options::{Missing, Options};
 use super::placement::Target;
+use super::schedule::Schedule;
 use super::shape::{ShapedBody, ShapedCell};
 use super::time_zone::TimeZone;
 use super::topic::{Routes, TopicCache, uses_schema};
@@ -29,6 +30,7 @@ use crate::protocol::pgoutput::{self, Relation};
 use crate::record::Header;
 use crate::table::TableName;
 use crate::table::description::Description;
+use crate::time::Timestamp;
 
 /// Maps each role (key, payload, route and so on) to a column of one relation, and caches topics. Valid until the
 /// server sends a new definition of the relation.
@@ -46,8 +48,8 @@ pub struct Binding {
     pub(super) timestamp: Option<Slot<Column>>,
     /// The column with a scheduled row's due time, if the relation has it.
     pub(super) due: Option<Column>,
-    /// The column in which a writer schedules a row, if the relation has it and the relay ignores it.
-    ignored_schedule: Option<Column>,
+    /// In WAL mode, the column in which a writer schedules a row, if the relation has it.
+    schedule: Option<Schedule>,
     pub(super) time_zone: Option<TimeZone>,
     /// The `__debezium.context.*` headers, which are the same for every row.
     pub(super) context: Vec<Header>,
@@ -121,12 +123,14 @@ fn header_names(placed: &[Placed], context: &[Header]) -> Vec<Arc<str>> {
 }
 
 impl Binding {
-    /// Returns whether a row is scheduled for more than a second after its commit, in a column that the relay ignores.
+    /// Fails if a row is scheduled for the future, because WAL mode cannot wait. `seen_at` is a time that the database
+    /// has reached.
     #[inline]
-    pub(crate) fn is_scheduled(&self, event: &Event<'_>) -> bool {
-        let Some(column) = &self.ignored_schedule else { return false };
-        let due_ms = column.timestamp_ms(self.time_zone.as_ref(), event).unwrap_or_default();
-        due_ms.is_some_and(|due_ms| due_ms.saturating_sub(event.commit_time.unix_millis()) > 1000)
+    pub(crate) fn reject_scheduled(&self, event: &Event<'_>, seen_at: Timestamp) -> Result<(), RowError> {
+        match &self.schedule {
+            Some(schedule) => schedule.check(self.time_zone.as_ref(), event, seen_at),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn new(router: &Router, relation: &Relation<'_>, description: &Description) -> Self {
@@ -212,6 +216,8 @@ impl Binding {
             Some(id) if extensions.id_is_unique => Some((extensions.table.clone().unwrap_or_else(streamed), id)),
             _ => None,
         };
+        let schedule =
+            extensions.wal_schedule_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok());
         Self {
             unique_id,
             width: relation.columns.len(),
@@ -220,10 +226,7 @@ impl Binding {
             body,
             timestamp: options.table_field_event_timestamp.as_ref().map(|name| finder.typed(name, Role::TIMESTAMP)),
             due: extensions.due_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok()),
-            ignored_schedule: extensions
-                .ignored_schedule
-                .as_ref()
-                .and_then(|name| finder.typed(name, Role::TIMESTAMP).ok()),
+            schedule: schedule.map(|column| Schedule { column, described_at: description.read_at }),
             time_zone: extensions.time_zone.clone(),
             version: version.map(|name| finder.typed(name, Role::VERSION)),
             key: finder.converted(&options.table_field_event_key, Role::KEY, &connector.key),

@@ -36,9 +36,8 @@ pub struct Extensions {
     /// Unstable. The column with a scheduled row's due time, which replaces an earlier record timestamp.
     #[doc(hidden)]
     pub due_column: Option<String>,
-    /// Unstable. In WAL mode, the column in which a writer would schedule a row for poll mode.
-    #[doc(hidden)]
-    pub ignored_schedule: Option<String>,
+    /// In WAL mode, the column in which a writer would schedule a row for poll mode.
+    pub wal_schedule_column: Option<String>,
     /// Unstable. The values that are read from inside JSON columns. Each hides a column with its name.
     #[doc(hidden)]
     pub json_fields: Vec<super::json_field::JsonField>,

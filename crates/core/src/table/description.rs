@@ -8,6 +8,8 @@
 //! It omits columns and types that were dropped in between, and is empty for a dropped table. Callers must therefore
 //! expect any lookup to return nothing.
 
+use crate::time::Timestamp;
+
 /// The catalog metadata of a relation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Description {
@@ -15,6 +17,8 @@ pub struct Description {
     pub columns: Vec<ColumnDescription>,
     /// The types of the columns, and the types that those depend on.
     pub types: Vec<TypeDescription>,
+    /// The database's time when a relay read it. A row that is scheduled for after that time may not be due yet.
+    pub read_at: Option<Timestamp>,
 }
 
 /// A column of a [`Description`].
@@ -136,7 +140,8 @@ mod tests {
             not_null: true,
             default: None,
         };
-        let description = Description { columns: vec![column("id", 1), column("Id", 2)], types: Vec::new() };
+        let description =
+            Description { columns: vec![column("id", 1), column("Id", 2)], types: Vec::new(), read_at: None };
         for (name, type_id) in [("id", Some(1)), ("Id", Some(2)), ("ID", None), ("", None)] {
             assert_eq!(description.column(name).map(|column| column.type_id), type_id, "{name}");
         }

@@ -248,6 +248,7 @@ impl Catalog {
             frame: &dead_letter.row.insert,
         };
         let Routed::Record(record) = outbox.router.try_route(&mut binding, &event)?;
+        binding.reject_scheduled(&event, dead_letter.commit_time)?;
         Ok(record)
     }
 

@@ -267,12 +267,14 @@ impl Session {
     /// Passes a row to the dispatcher, unless the DLQ shows that an earlier session has settled it.
     #[inline]
     fn admit(&mut self, item: Item) {
+        let standalone_end = self.decoder.standalone_end.take();
         if !self.dispatcher.dlq.deferral.in_wal_order.is_empty()
             && let Origin::Log(row) = &item.origin
             && self.dispatcher.dlq.is_settled(item.identity, row)
         {
             return self.decoder.count_as_skipped();
         }
+        self.dispatcher.standalone_end = standalone_end;
         self.dispatcher.admit(item);
     }
 

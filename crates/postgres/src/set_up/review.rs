@@ -93,7 +93,7 @@ pub fn reference_table() -> Table {
         is_readable: true,
         identity: vec!["id".to_owned()],
         columns: columns.into(),
-        description: Description { columns: described.into(), types: Vec::new() },
+        description: Description { columns: described.into(), types: Vec::new(), read_at: None },
     }
 }
 

@@ -34,6 +34,7 @@ use walpost_core::table::name_lookup::{NameLookup, NameRequest};
 
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
+use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, Watcher, field};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,7 +72,14 @@ pub async fn describe(session: &Session, relation: u32) -> Result<Description, E
     let reached: Vec<u32> = columns.iter().map(|column| column.type_id).collect();
     let rows = session.query_fact(TYPES, &[&reached]).await?;
     let types = rows.iter().map(type_from).collect::<Result<_, _>>()?;
-    Ok(Description { columns, types })
+    Ok(Description { columns, types, read_at: None })
+}
+
+/// Like [`describe`], with the database's time.
+async fn describe_now(session: &Session, relation: u32) -> Result<Description, Error> {
+    let now = session.query_value::<ServerTime>("SELECT now()", &[]);
+    let (description, ServerTime(now)) = tokio::try_join!(describe(session, relation), now)?;
+    Ok(Description { read_at: Some(now), ..description })
 }
 
 /// Reads one server's system catalogs over a dedicated session, which it opens on first use and then reuses.
@@ -113,7 +121,7 @@ impl Describe for CatalogReader {
     type Error = Error;
 
     async fn describe(&mut self, relation: u32) -> Result<Description, Error> {
-        let described = describe(self.session().await?, relation).await;
+        let described = describe_now(self.session().await?, relation).await;
         // The session may be broken, so use a new one next time.
         if described.is_err() {
             self.session = None;

@@ -212,7 +212,16 @@ async fn left_by_poll_mode(
             is_new && table.was_polled(sql).await? && !other_relays::has_live_pollers(sql, name).await?
         }
     };
-    if !is_first || (backfill::is_configured(settings, name) && backfill::may_be_pending(sql, settings).await?) {
+    if !is_first {
+        return Ok(None);
+    }
+    if let scheduled @ 1.. = table.count_scheduled(sql).await? {
+        return Ok(Some(refusal(&format!(
+            "rows of {name} are scheduled for later ({scheduled}). WAL mode cannot wait for them, and would make them \
+             dead letters that park their keys"
+        ))));
+    }
+    if backfill::is_configured(settings, name) && backfill::may_be_pending(sql, settings).await? {
         return Ok(None);
     }
     let periods = coverage::periods(sql, settings).await?;

@@ -45,7 +45,7 @@ fn case(block: &str) -> Case {
         declaration: head[1].clone(),
         type_id,
         type_modifier,
-        description: Description { columns: vec![column], types: Vec::new() },
+        description: Description { columns: vec![column], types: Vec::new(), read_at: None },
         recorded: Vec::new(),
     };
     for line in lines {
@@ -271,7 +271,7 @@ fn domain_over_enum_resolves_to_enum() {
 fn name_becomes_null_unless_column_is_not_null() {
     let column =
         ColumnDescription { name: "v".to_owned(), type_id: 19, type_modifier: -1, not_null: true, default: None };
-    let required = Description { columns: vec![column], types: Vec::new() };
+    let required = Description { columns: vec![column], types: Vec::new(), read_at: None };
     let column = Column { flags: 0, name: "v", type_id: 19, type_modifier: -1 };
     for (description, expected) in [(&Description::default(), "null"), (&required, "\"n\"")] {
         let column_type = ColumnType::new(&column, description, &Options::default());
@@ -331,7 +331,7 @@ fn rejects_unrepresentable_value_in_not_null_column() {
         not_null: true,
         default: None,
     };
-    let description = Description { columns: vec![column], types: Vec::new() };
+    let description = Description { columns: vec![column], types: Vec::new(), read_at: None };
     let column = Column { flags: 0, name: "v", type_id: 1700, type_modifier: 655_366 };
     let result = ColumnType::new(&column, &description, &Options::default()).read(&Bytes::from_static(b"NaN"));
     let message = "the value is a numeric that is not a number, which the column's schema cannot represent";

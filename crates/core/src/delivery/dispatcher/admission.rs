@@ -33,6 +33,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
         debug_assert!(self.overflow.is_none(), "the source must pause while an item overflows");
         if self.fits(&item) {
             self.ledger.issue(item);
+            if let Some(end) = self.standalone_end.take() {
+                self.ledger.close_at(end, None);
+            }
         } else {
             self.overflow = Some(item);
         }

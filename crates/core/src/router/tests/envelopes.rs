@@ -22,7 +22,7 @@ fn described(defaults: &[(&str, u32, &str)]) -> Description {
         not_null: false,
         default: Some((*default).to_owned()),
     });
-    Description { columns: columns.collect(), types: Vec::new() }
+    Description { columns: columns.collect(), types: Vec::new(), read_at: None }
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn domain_column_behaves_like_its_base_type() {
         TypeDescription { id, schema: "public".to_owned(), name: format!("d{id}"), kind }
     };
     let types = vec![domain(50_001, INT8), domain(50_002, 50_003), domain(50_003, INT4), domain(50_004, TEXT)];
-    let description = Description { columns: Vec::new(), types };
+    let description = Description { columns: Vec::new(), types, read_at: None };
     let options = [(PLACEMENT, "part:partition"), ("table.field.event.timestamp", "at")];
     let row =
         [("at", 50_001, Some("1553460779123")), ("part", 50_002, Some("2")), ("aggregatetype", 50_004, Some("Order"))];

@@ -192,7 +192,7 @@ fn described(names: &[&str]) -> Description {
         not_null: false,
         default: None,
     });
-    Description { columns: columns.collect(), types: Vec::new() }
+    Description { columns: columns.collect(), types: Vec::new(), read_at: None }
 }
 
 fn routing_to(replacement: &str) -> Catalog {

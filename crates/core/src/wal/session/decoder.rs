@@ -8,12 +8,14 @@ use super::Start;
 use super::divergence::{Diverged, DivergenceCheck};
 use super::outcomes::{Counters, Notice, ProtocolError, SessionError};
 use super::schema_wait::SchemaWait;
+use crate::codes;
 use crate::delivery::ledger::{Item, Ledger, Origin};
 use crate::diagnostics::failure::Failure;
 use crate::diagnostics::route_error::{PendingSchema, RouteError};
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{DeadLetter, OnBadRow, WalRow, deferral};
 use crate::position::{Identity, SettledRows, Timeline};
+use crate::problem::Diagnostic;
 use crate::protocol::frame::{Keepalive, XLogData};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Begin, Commit, Insert, LogicalMessage, Message};
@@ -68,10 +70,8 @@ pub(super) struct Decoder {
     /// Enum labels that already caused a description. A label that was renamed since stays unknown.
     checked_labels: BTreeSet<(u32, Vec<u8>)>,
     lossy_values: LossyValues,
-    /// The messages with an outbox's prefix that were skipped because they are not transactional.
-    non_transactional: u64,
-    /// The rows that their writer scheduled for later, which only poll mode honours.
-    pub(super) early_rows: u64,
+    /// The end of the message that was just returned, if it belongs to no transaction.
+    pub(super) standalone_end: Option<Lsn>,
 }
 
 /// How many values the records did not preserve, by outbox and column name.
@@ -117,8 +117,7 @@ impl Decoder {
             unlisted_hold: None,
             checked_labels: BTreeSet::new(),
             lossy_values: LossyValues::new(),
-            non_transactional: 0,
-            early_rows: 0,
+            standalone_end: None,
         }
     }
 
@@ -219,10 +218,6 @@ impl Decoder {
 
     pub(super) fn take_lossy_values(&mut self) -> LossyValues {
         std::mem::take(&mut self.lossy_values)
-    }
-
-    pub(super) fn non_transactional_messages(&self) -> u64 {
-        self.non_transactional
     }
 
     /// Routes a dead letter's row with the current configuration. See [`Catalog::reroute`].
@@ -421,12 +416,15 @@ impl Decoder {
             return Ok(None);
         }
         let event = Event { identity, commit_time: open.commit_time, cells: &insert.new.cells, frame: &frame.data };
-        let made = match outbox.router.try_route(binding, &event) {
+        let mut routed = outbox.router.try_route(binding, &event);
+        if routed.is_ok()
+            && let Err(error) = binding.reject_scheduled(&event, frame.server_time)
+        {
+            routed = Err(error.into());
+        }
+        let made = match routed {
             Ok(Routed::Record(record)) => {
                 self.traffic.count(&outbox.table, &record);
-                if binding.is_scheduled(&event) {
-                    self.early_rows += 1;
-                }
                 for column in binding.checks.lossy_columns(event.cells, event.frame) {
                     *self.lossy_values.entry((outbox.table.clone(), Arc::clone(column))).or_default() += 1;
                 }
@@ -450,8 +448,7 @@ impl Decoder {
         self.counters.logical_messages += 1;
         let Some(outbox) = self.catalog.message_outbox(message.prefix) else { return Ok(None) };
         if !message.is_transactional() {
-            self.non_transactional += 1;
-            return Ok(None);
+            return self.on_standalone_message(outbox, message, frame);
         }
         let open = self.open.as_ref().ok_or(ProtocolError::RowOutside)?;
         let identity = Identity { timeline: self.timeline, commit_lsn: open.commit_lsn, ordinal: open.ordinal };
@@ -482,6 +479,47 @@ impl Decoder {
             open.ordinal += 1;
         }
         Ok(item)
+    }
+
+    /// Fails a message that is not transactional, because the server sends it even if its transaction rolls back.
+    ///
+    /// It counts as a transaction of its own, without a commit time. Its LSN is the end of its WAL record, where a
+    /// commit record may start, so its identity has the position before that.
+    #[cold]
+    fn on_standalone_message(
+        &mut self,
+        outbox: usize,
+        message: &LogicalMessage<'_>,
+        frame: &XLogData,
+    ) -> Result<Option<Item>, SessionError> {
+        let position = Lsn::new(message.lsn.get().saturating_sub(1));
+        if let Some(open) = &self.open {
+            return Err(ProtocolError::NestedBegin { open: open.commit_lsn, next: position }.into());
+        }
+        self.reach(position)?;
+        let identity = Identity { timeline: self.timeline, commit_lsn: position, ordinal: 0 };
+        if position < self.start {
+            return Ok(None);
+        }
+        self.first_pending.take_if(|first| *first == identity);
+        self.complete = self.complete.max(message.lsn);
+        self.received = self.received.max(message.lsn);
+        if self.was_settled(identity, frame) {
+            return Ok(None);
+        }
+        let routed = self.catalog.route_message(outbox, (message.content, &frame.data), (identity, frame.server_time));
+        let Some((made, row)) = routed else { return Ok(None) };
+        if matches!(made, Err(RouteError::Filtered)) {
+            self.counters.dropped += 1;
+            return Ok(None);
+        }
+        let failure = Diagnostic::new(codes::MESSAGE_NOT_TRANSACTIONAL, "the message is not transactional")
+            .cause("its transaction may have rolled back")
+            .hint("pass true as the first argument of pg_logical_emit_message, and replay it only if it has committed");
+        let error = RowError::new(failure.to_string());
+        self.count_event(identity, Some(&error), &row)?;
+        self.standalone_end = Some(message.lsn);
+        Ok(Some(Item { identity, made: Err(error), origin: Origin::Log(row) }))
     }
 
     #[cold]

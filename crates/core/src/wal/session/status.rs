@@ -109,19 +109,6 @@ impl Session {
         self.first_pending().map_or(limit, |row| row.commit_lsn.min(limit)).max(durable)
     }
 
-    /// Returns how many messages with an outbox's prefix were skipped because they are not transactional.
-    #[must_use]
-    pub fn non_transactional_messages(&self) -> u64 {
-        self.decoder.non_transactional_messages()
-    }
-
-    /// Unstable. Returns how many rows were published although their writer scheduled them for later.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn early_rows(&self) -> u64 {
-        self.decoder.early_rows
-    }
-
     /// Unstable. Returns whether the policy for bad rows applies to a record that fails this way.
     #[doc(hidden)]
     #[must_use]

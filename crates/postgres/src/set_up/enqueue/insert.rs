@@ -17,6 +17,13 @@ const REJECT_NUMBERED: &str = "    IF numbered THEN
             HINT = 'Add a jsonb column, name it in headers_column, and run: walpost init --with-enqueue';
     END IF;\n";
 
+/// WAL mode would make such a row a dead letter. The minute allows for the clock of a writer that means "now".
+const REJECT_SCHEDULED: &str = "    IF not_before > clock_timestamp() + interval '1 minute' THEN
+        RAISE feature_not_supported USING
+            MESSAGE = format('walpost.enqueue: not_before is %s, but WAL mode cannot delay an event', not_before),
+            HINT = 'Enqueue it when it is due, or use poll mode and then run: walpost init --with-enqueue';
+    END IF;\n";
+
 /// The arguments that every call passes or that the function needs to store.
 const REQUIRED: [&str; 5] = ["aggregate_type", "aggregate_id", "event_type", "payload", "message_id"];
 
@@ -44,6 +51,9 @@ impl<'a> Insert<'a> {
                 columns.push((argument, column));
                 if column == options.route_by_field && matches!(argument, "aggregate_type" | "event_type") {
                     checks.push_str(&route_check(outbox, argument));
+                }
+                if argument == "not_before" && outbox.router.extensions().wal_schedule_column.is_some() {
+                    checks.push_str(REJECT_SCHEDULED);
                 }
                 if argument != "headers" && has_headers {
                     checks.push_str(&header_checks(options, argument, column));

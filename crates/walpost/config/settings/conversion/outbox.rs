@@ -150,7 +150,7 @@ impl Conversion<'_> {
             extensions.due_column = file.poll.due_column.value.as_ref().map(|name| name.value.clone());
         } else {
             let configured = pairs(&file.poll.columns.value.0).find(|(key, _)| *key == "next_attempt_at");
-            extensions.ignored_schedule = Some(configured.map_or("next_attempt_at", |(_, name)| name).to_owned());
+            extensions.wal_schedule_column = Some(configured.map_or("next_attempt_at", |(_, name)| name).to_owned());
         }
         extensions.schema_header = self.column(&section.schema_header);
         if extensions.schema_header.as_deref() == Some("id") {

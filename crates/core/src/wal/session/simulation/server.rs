@@ -490,7 +490,7 @@ pub(in crate::wal) fn description(table: usize, shape: u8) -> Description {
     let kind = TypeKind::Domain { base: BYTEA, type_modifier: -1, not_null: false, default: None };
     let domain = TypeDescription { id: BYTES, schema: "public".to_owned(), name: "bytes".to_owned(), kind };
     let types = if shape == 2 { vec![domain] } else { Vec::new() };
-    Description { columns: message.columns.iter().map(column).collect(), types }
+    Description { columns: message.columns.iter().map(column).collect(), types, read_at: None }
 }
 
 /// Encodes bytes as `byteaout` does.

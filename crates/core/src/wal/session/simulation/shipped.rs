@@ -208,7 +208,6 @@ impl Shipped {
     /// Asks what the driver asks for its log and its metrics, and checks that the answers agree.
     pub(super) fn query(&mut self, session: &mut Session, in_flight: Option<Ticket>) {
         assert!(session.take_lossy_values().is_empty(), "every simulated value is preserved");
-        assert_eq!(session.non_transactional_messages() + session.early_rows(), 0, "no writer has made a mistake");
         assert_eq!(session.is_transactional(), session.settings.grouping.is_some());
         assert!(session.wants_frames() || session.is_waiting_for_sink(), "the sink is not hurried");
         assert!(session.is_rejection(&Failure::new(Class::Row, "")), "the policy does not apply to a bad row");
