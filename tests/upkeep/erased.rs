@@ -77,7 +77,8 @@ fn route_selects_one_meaning_of_a_key() {
     erase(&["--route", "typo", "--yes"])
         .assert_said(0, &["[dlq_no_match] … customer! … order!", "erased 0 dead letters"]);
     erase(&["--route", "customer!", "--yes"]).assert_said(0, &["erased 1 dead letter"]);
-    assert_eq!(rig.sql("SELECT route, state FROM walpost.dead_letter"), [["order!", "waiting"], ["order!", "waiting"]]);
+    assert_eq!(rig.value("SELECT string_agg(id::text, ' ' ORDER BY id) FROM walpost.dead_letter"), "2 3");
+    wait_for_open(&rig, 2);
     stop(relay);
 }
 

@@ -74,9 +74,7 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     admin.warnings().iter().for_each(|warning| complain!("{}", printable(warning)));
     let has_all_keys = reject_unknown_keys(&admin, options).await;
     let mut entries = admin.all(&options.filter()).await?;
-    if options.route.is_some() {
-        read_own_routes(settings, &mut admin, &mut entries).await?;
-    }
+    read_own_routes(settings, &mut admin, &mut entries).await;
     options.warn_about_route(entries.iter().map(|entry| entry.route.as_deref()));
     entries.retain(|entry| options.has_route(entry.route.as_deref()));
     let mut matches = Matches::default();
@@ -135,21 +133,17 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
 }
 
 /// Gives each parked entry the route of its row, because it is listed with that of the dead letter that it follows.
-async fn read_own_routes(
-    settings: &Settings,
-    admin: &mut AnyDlqAdmin,
-    entries: &mut [Listed],
-) -> Result<(), CommandError> {
+async fn read_own_routes(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &mut [Listed]) {
     for entry in entries.iter_mut().filter(|entry| entry.cause == CauseKind::Parked.word()) {
         let Some(outbox) = outbox::of_table(settings.all_outboxes(), &entry.outbox) else { continue };
-        let Some((_, mut dead_letter)) = admin.show(entry.id).await? else { continue };
+        // A damaged entry keeps its stored route, and can still be erased.
+        let Some((_, mut dead_letter)) = admin.show(entry.id).await.unwrap_or_default() else { continue };
         Adoption::new(outbox).adopt(&mut dead_letter);
         // A reference may lack the route, and so does an entry whose row was removed when it was sent.
         if let Some(route) = dead_letter.parking_key.and_then(|key| key.route) {
             entry.route = Some(String::from_utf8_lossy(&route).into_owned());
         }
     }
-    Ok(())
 }
 
 /// Records that the events of these dead letters must never be published. Creates the table if it is missing.

@@ -260,7 +260,8 @@ fn domain_over_enum_resolves_to_enum() {
     let described = |id, kind| TypeDescription { id, schema: "s".to_owned(), name: format!("t{id}"), kind };
     let domain = TypeKind::Domain { base: 2, type_modifier: -1, not_null: true, default: None };
     let labels = TypeKind::Enum { labels: vec!["sad".to_owned(), "ok".to_owned()] };
-    let description = Description { columns: Vec::new(), types: vec![described(1, domain), described(2, labels)] };
+    let description =
+        Description { columns: Vec::new(), types: vec![described(1, domain), described(2, labels)], read_at: None };
     let column = Column { flags: 0, name: "v", type_id: 1, type_modifier: -1 };
     let column_type = ColumnType::new(&column, &description, &Options::default());
     assert_eq!(schema_text(column_type.schema()), "string io.debezium.data.Enum v1 [allowed=\"sad,ok\"]");

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::oracle::{Defect, Event, Oracle};
 use super::server::{OTHER_ROUTES, TABLES, TOPICS};
+use crate::codes;
 use crate::dlq::deferral::{self, Deferral};
 use crate::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, OnBadRow, OnClosedRoute, Parked, ParkingKey,
@@ -363,7 +364,10 @@ impl DlqStore {
                     entry.dead_letter.cause = Cause::Route(reason.clone());
                     return;
                 }
-                assert!(!is_good(entry.event, oracle), "the replay of good event {} was returned", entry.event);
+                let is_out_of_turn = codes::DLQ_WOULD_OVERTAKE.is_code_of(reason)
+                    && entry.dead_letter.parking_key.as_ref().is_some_and(|key| key.route.is_none());
+                let may_fail = is_out_of_turn || !is_good(entry.event, oracle);
+                assert!(may_fail, "the replay of good event {} was returned", entry.event);
                 if !entry.dead_letter.cause.is_root() {
                     entry.dead_letter.cause = Cause::Row(reason.clone());
                     entry.became_root = true;
@@ -436,7 +440,9 @@ fn check(dead_letter: &DeadLetter, number: usize, oracle: &Oracle) {
         index.expect("the route is known") % TOPICS.len()
     };
     let key = dead_letter.parking_key.as_ref().map(|key| (key.route.as_deref().map(topic_of), key.key.as_ref()));
-    assert_eq!(key, event.key.map(|key| (event.routed_topic(), key.as_bytes())), "key of event {number}");
+    let follows_unroutable = key.is_some_and(|(route, _)| route.is_none()) && !oracle.unroutable_of(number).is_empty();
+    let topic = if follows_unroutable { None } else { event.routed_topic() };
+    assert_eq!(key, event.key.map(|key| (topic, key.as_bytes())), "key of event {number}");
     assert_eq!(record.map_or(number, |record| oracle.event_of(record)), number, "event in the dead letter's record");
     assert!(record.is_some() || event.defect.is_some(), "event {number} has lost its record");
     assert!(record.is_none() || event.defect != Some(Defect::Route), "unroutable event {number} has a record");

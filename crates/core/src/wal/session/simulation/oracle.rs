@@ -20,6 +20,8 @@ pub(super) struct Oracle {
     newest: [Option<usize>; PARTITIONS],
     /// The events of each key, in WAL order.
     of_key: BTreeMap<Key, Vec<usize>>,
+    /// The events without a route, by table and key. No later event of the key may overtake them.
+    unroutable: BTreeMap<(usize, &'static str), Vec<usize>>,
     /// Whether keys are parked, so that no event may overtake a dead letter of its key.
     pub(super) is_parking: bool,
     /// Whether each topic was ever missing or denied to the relay.
@@ -82,6 +84,8 @@ impl Oracle {
         let number = self.events.len();
         if let Some(key) = event.ordered_by() {
             self.of_key.entry(key).or_default().push(number);
+        } else if let Some(key) = event.key {
+            self.unroutable.entry((event.table, key)).or_default().push(number);
         }
         self.events.push(event);
         number
@@ -142,6 +146,14 @@ impl Oracle {
         };
         let overtaken = of_key.into_iter().flatten().take_while(|other| **other < number).find(is_missing);
         assert_eq!(overtaken, None, "event {number} overtook an earlier event of its key");
+        let overtaken = self.unroutable_of(number).iter().take_while(|other| **other < number).find(is_missing);
+        assert_eq!(overtaken, None, "event {number} overtook an unroutable event of its key");
+    }
+
+    /// Returns the events without a route that have the table and key of this one.
+    pub(super) fn unroutable_of(&self, number: usize) -> &[usize] {
+        let Event { table, key, .. } = self.events[number];
+        key.and_then(|key| self.unroutable.get(&(table, key))).map_or(&[], Vec::as_slice)
     }
 
     /// Delivers a record that the relay has already withdrawn.
