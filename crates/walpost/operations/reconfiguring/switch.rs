@@ -216,10 +216,11 @@ async fn left_by_poll_mode(
         return Ok(None);
     }
     if let scheduled @ 1.. = table.count_scheduled(sql).await? {
-        return Ok(Some(refusal(&format!(
+        let cause = format!(
             "rows of {name} are scheduled for later ({scheduled}). WAL mode cannot wait for them, and would make them \
              dead letters that park their keys"
-        ))));
+        );
+        return Ok(Some(change_of_mode(&cause, &name.to_string())));
     }
     if backfill::is_configured(settings, name) && backfill::may_be_pending(sql, settings).await? {
         return Ok(None);
