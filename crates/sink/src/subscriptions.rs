@@ -222,10 +222,10 @@ impl Address {
         }
         loop {
             let Some(loss) = lock(&self.state).lost.first().cloned() else { return };
-            if !record(loss).await {
+            if !record(loss.clone()).await {
                 return;
             }
-            lock(&self.state).lost.remove(0);
+            lock(&self.state).lost.retain(|other| *other != loss);
         }
     }
 }
