@@ -14,8 +14,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::diagnostics::failure::{Class, Failure};
-use crate::problem::hint::command;
 use crate::table::TableName;
 
 const PREFIX: &str = "[row_deferred] ";
@@ -62,16 +60,6 @@ pub fn reason(topic: &str, event_type: Option<&str>, cause: &str) -> String {
 
 pub(crate) fn unlisted_reason(table: &TableName) -> String {
     format!("{UNLISTED_PREFIX}{table}{SEPARATOR}the file of the active instance does not list it")
-}
-
-/// Returns why the stream is held at a row of an unlisted table.
-pub(crate) fn unlisted_hold(table: &TableName) -> Failure {
-    let reason = format!(
-        "[outbox_unlisted] the next event is in the outbox {table}, which the file of the active instance does \
-         not list; deploy a file that does, or to remove the outbox instead, see: {}",
-        command("man --read outboxes#removing-an-outbox")
-    );
-    Failure::new(Class::Route, reason)
 }
 
 /// Returns whether this is the reason of a deferred row.

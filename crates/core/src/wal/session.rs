@@ -85,6 +85,7 @@ pub use divergence::Diverged;
 use options::Options;
 pub use outcomes::{Counters, Notice, SessionError};
 use schema_wait::Wait;
+use shutdown::Loss;
 pub use status::View;
 
 pub use crate::delivery::bisection::Bisection;
@@ -117,9 +118,8 @@ pub struct Session {
     /// The open Kafka transaction. Set only in exactly-once mode.
     sink_transaction: Option<SinkTransaction>,
     phase: Phase,
-    is_source_lost: bool,
-    /// Whether another instance may have the slot.
-    is_slot_lost: bool,
+    /// Set once the stream has ended.
+    loss: Option<Loss>,
     heard_at: Moment,
     polled_at: Moment,
     /// Whether the server was asked for a reply and has sent nothing since.
@@ -194,8 +194,7 @@ impl Session {
             feedback: Feedback::new(settings.feedback.clone(), &start, now),
             sink_transaction: settings.grouping.clone().map(SinkTransaction::new),
             phase: Phase::Running,
-            is_source_lost: false,
-            is_slot_lost: false,
+            loss: None,
             heard_at: now,
             polled_at: now,
             is_reply_pending: false,
@@ -453,7 +452,7 @@ impl Session {
 
     /// Reports that the stream has ended at a point that no other instance can pass. The pending rows are still settled.
     pub fn source_lost(&mut self, now: Moment) {
-        self.is_source_lost = true;
+        self.loss.get_or_insert(Loss::Source);
         self.end(Cause::SourceLost, now);
     }
 
@@ -564,7 +563,7 @@ impl Session {
             // the divergence check, so that the position can be confirmed. It does not wait for a held row.
             Phase::Ending { cause: Cause::Stopped, .. } => {
                 let is_unfinished = self.decoder.is_in_transaction() || self.decoder.is_checking_divergence();
-                !self.is_source_lost && is_unfinished && self.decoder.hold().is_none()
+                self.loss.is_none() && is_unfinished && self.decoder.hold().is_none()
             }
             Phase::Ending { .. } | Phase::Ended => false,
         }

@@ -34,7 +34,7 @@ impl Session {
     /// conclusions, because their replays are already in the transaction.
     pub(super) fn next_dlq_command(&mut self, now: Moment) -> Option<DlqCommand> {
         let allow_writes = match &self.sink_transaction {
-            None => !self.is_slot_lost,
+            None => !self.is_slot_lost(),
             Some(transaction) if transaction.is_broken() || self.feedback.is_saving() => return None,
             Some(_) => self.accepts_rows(),
         };
@@ -59,7 +59,7 @@ impl Session {
 
     /// Returns whether the relay still has the slot, or in exactly-once mode whether the open transaction accepts records.
     fn may_publish(&self, now: Moment) -> bool {
-        let Some(transaction) = &self.sink_transaction else { return !self.is_slot_lost };
+        let Some(transaction) = &self.sink_transaction else { return !self.is_slot_lost() };
         let is_closed =
             transaction.is_full(now, self.decoder.delay()) && self.dispatcher.ledger.is_between_transactions();
         self.accepts_rows() && !is_closed && !transaction.is_broken() && !self.feedback.is_saving()

@@ -1,5 +1,7 @@
 //! Turns the messages of the replication stream into routed rows and transaction boundaries.
 
+mod other_changes;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,24 +12,24 @@ use super::outcomes::{Counters, Notice, ProtocolError, SessionError};
 use super::schema_wait::SchemaWait;
 use crate::codes;
 use crate::delivery::ledger::{Item, Ledger, Origin};
-use crate::diagnostics::failure::Failure;
+use crate::diagnostics::failure::{Class, Failure};
 use crate::diagnostics::route_error::{PendingSchema, RouteError};
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{DeadLetter, OnBadRow, WalRow, deferral};
 use crate::position::{Identity, SettledRows, Timeline};
 use crate::problem::Diagnostic;
+use crate::problem::hint::command;
 use crate::protocol::frame::{Keepalive, XLogData};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Begin, Commit, Insert, LogicalMessage, Message};
 use crate::record::Record;
+use crate::router::Routed;
 use crate::router::event::Event;
 use crate::router::outbox::Outboxes;
-use crate::router::{InvalidOperation, Routed};
 use crate::table::TableName;
 use crate::table::description::Description;
 use crate::time::Timestamp;
 use crate::wal::catalog::{Catalog, Lookup};
-use crate::wal::reassembly::Skipped;
 use crate::wal::traffic::Traffic;
 
 /// The maximum number of rows (5 MB) to remember as settled ahead of the watermark. Each lost connection can add as
@@ -396,7 +398,7 @@ impl Decoder {
                 return Ok(None);
             };
             if !self.defers_unlisted {
-                let hold = self.unlisted_hold.insert(deferral::unlisted_hold(&head.table));
+                let hold = self.unlisted_hold.insert(unlisted_hold(&head.table));
                 self.notices.push_back(Notice::Held(hold.reason.clone()));
                 return Ok(None);
             }
@@ -558,67 +560,16 @@ impl Decoder {
         self.counters.events += 1;
         Ok(())
     }
+}
 
-    fn on_update(&mut self, relation: u32) -> Result<(), SessionError> {
-        let Some(open) = &mut self.open else {
-            return Err(ProtocolError::RowOutside.into());
-        };
-        let lookup = self.catalog.outbox_of(relation).ok_or(ProtocolError::UnknownRelation(relation))?;
-        let Lookup::Outbox { outbox, .. } = lookup else {
-            self.counters.other_changes += 1;
-            return Ok(());
-        };
-        if open.is_skipped {
-            return Ok(());
-        }
-        self.counters.updates += 1;
-        match outbox.router.on_update() {
-            InvalidOperation::Fatal => Err(SessionError::Updated(outbox.table.clone())),
-            behavior @ (InvalidOperation::Warn | InvalidOperation::Error) => {
-                if !open.has_reported_update {
-                    open.has_reported_update = true;
-                    self.notices.push_back(Notice::Updated(outbox.table.clone(), behavior));
-                }
-                Ok(())
-            }
-        }
-    }
-
-    /// Counts a DELETE or TRUNCATE. Like Debezium, walpost publishes nothing for it. (A TRUNCATE would fail Debezium's
-    /// task.)
-    fn on_removal(&mut self, relation: u32, counter: fn(&mut Counters) -> &mut u64) -> Result<(), ProtocolError> {
-        if self.open.is_none() {
-            return Err(ProtocolError::RowOutside);
-        }
-        match self.catalog.outbox_of(relation).ok_or(ProtocolError::UnknownRelation(relation))? {
-            Lookup::Other => self.counters.other_changes += 1,
-            Lookup::Outbox { outbox, .. } => {
-                *counter(&mut self.counters) += 1;
-                if !self.has_reported_removal {
-                    self.has_reported_removal = true;
-                    self.notices.push_back(Notice::Removed(outbox.table.clone()));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    #[cold]
-    fn on_unknown(&mut self, tag: u8, data: &[u8]) {
-        if let Some(skipped) = Skipped::parse(data)
-            && let Some(open) = &mut self.open
-        {
-            open.ordinal += skipped.inserts;
-            self.counters.other_inserts += if open.is_skipped { 0 } else { skipped.inserts };
-            self.counters.other_changes += skipped.other_changes;
-            self.counters.logical_messages += skipped.logical_messages;
-            return;
-        }
-        self.counters.unknown_messages += 1;
-        if self.counters.unknown_messages == 1 {
-            self.notices.push_back(Notice::UnknownMessage(tag));
-        }
-    }
+/// Returns why the stream is held at a row of an unlisted table.
+fn unlisted_hold(table: &TableName) -> Failure {
+    let reason = format!(
+        "[outbox_unlisted] the next event is in the outbox {table}, which the file of the active instance does \
+         not list; deploy a file that does, or to remove the outbox instead, see: {}",
+        command("man --read outboxes#removing-an-outbox")
+    );
+    Failure::new(Class::Route, reason)
 }
 
 /// Returns whether a row is before `first_pending` in the same transaction. Both must be on the same timeline.

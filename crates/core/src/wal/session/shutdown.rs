@@ -13,7 +13,20 @@ use crate::diagnostics::failure::{Class, Failure};
 use crate::position::Identity;
 use crate::time::Moment;
 
+/// What a session has lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Loss {
+    /// The stream has ended at a point that no other instance can pass.
+    Source,
+    /// Another instance may have the slot.
+    Slot,
+}
+
 impl Session {
+    pub(super) fn is_slot_lost(&self) -> bool {
+        self.loss == Some(Loss::Slot)
+    }
+
     pub(super) fn end(&mut self, cause: Cause, now: Moment) {
         let deadline = match (&self.phase, &cause) {
             (Phase::Running, _) => now.after(self.settings.drain_timeout),
@@ -35,7 +48,7 @@ impl Session {
     /// Sends nothing more, because another instance may have the slot. A transactional sink needs no reset for that,
     /// because the other instance fences it.
     pub(super) fn stop_publishing(&mut self) {
-        self.is_slot_lost = true;
+        self.loss = Some(Loss::Slot);
         if self.sink_transaction.is_none() {
             self.dispatcher.withdraw_in_flight();
         }
@@ -145,7 +158,7 @@ impl Session {
             Phase::Ending { cause: Cause::Undeliverable(..), .. } => {
                 self.dispatcher.ledger.in_flight() == 0 && self.dispatcher.dlq.is_idle()
             }
-            Phase::Ending { .. } if self.is_slot_lost && self.sink_transaction.is_none() => {
+            Phase::Ending { .. } if self.is_slot_lost() && self.sink_transaction.is_none() => {
                 self.dispatcher.ledger.in_flight() == 0 && self.dispatcher.dlq.is_idle()
             }
             Phase::Ending { cause, .. } if self.sink_transaction.is_some() && *cause != Cause::Stopped => {
