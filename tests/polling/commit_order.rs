@@ -134,8 +134,8 @@ fn rows_keep_their_ids_unless_a_higher_one_of_their_key_has_committed() {
 fn a_key_that_is_set_later_and_the_last_row_of_a_bulk_insert_keep_their_order() {
     let later_key = format!("{}; UPDATE outbox SET aggregate_id = 'k'", event(2).replace("'k'", "'placeholder'"));
     let bulk = format!(
-        "INSERT INTO outbox (aggregate_type, aggregate_id, event_type) SELECT 'order', n, 'E' FROM generate_series(1, 500) AS n;
-         {}",
+        "INSERT INTO outbox (aggregate_type, aggregate_id, event_type)
+         SELECT 'order', n, 'E' FROM generate_series(1, 500) AS n; {}",
         event(2)
     );
     for slow in [later_key, bulk] {

@@ -190,6 +190,7 @@ impl Metric {
     }
 
     /// Returns the heading and the number of decimals.
+    #[expect(clippy::too_many_lines, reason = "it has one heading for each variant")]
     fn column(self) -> (&'static str, usize) {
         match self {
             Self::EventsPerSecond => ("events/s", 0),

@@ -33,7 +33,8 @@ section! {
     POLL_OLD_SNAPSHOT = "poll_old_snapshot" (Lasting):
         "An old snapshot slows each read. End its holder if events are late.";
     POLL_ID_ORDER = "poll_id_order" (Lasting):
-        "The IDs may not grow in commit order. Set `id = \"walpost_id\"` under `[poll.columns]`, and run `walpost init`.";
+        "The IDs may not grow in commit order. Set `id = \"walpost_id\"` under `[poll.columns]`, and run \
+         `walpost init`.";
     POLL_ROWS_UNORDERED = "poll_rows_unordered":
         "`init` cannot know the order of existing rows that have no time, or the same time. Let the old relay publish \
          them first.";
@@ -102,7 +103,8 @@ section! {
     POLL_SETTINGS_UNRECORDED = "poll_settings_unrecorded" (Lasting):
         "Instances cannot compare their settings yet. Run `walpost init` as the owner of `walpost.poller`.";
     INIT_GAVE_WAY = "init_gave_way":
-        "`init` canceled an index build, a scan or its numbering because a migration was waiting. It starts that step again.";
+        "`init` canceled an index build, a scan or its numbering because a migration was waiting. It starts that \
+         step again.";
     ROW_RETRYING = "row_retrying" (Passing): "A row's topic is missing or denied; the relay retries the row.";
     ROW_DEAD = "row_dead" (Passing): "A row cannot be published, and blocks its key. Replay or drop it.";
     NEEDS_WAL_MODE = "needs_wal_mode": "The command or option does not exist in poll mode.";

@@ -7,9 +7,9 @@
 //!
 //! # Design decisions
 //!
-//! - **Run as the table's owner**, so that a writer needs no new privilege. Each function first makes sure that it fires
-//!   on its own table, and that the table's owner has not changed. Otherwise another role's type or trigger could run
-//!   with its privileges.
+//! - **Run as the table's owner**, so that a writer needs no new privilege. Each function first makes sure that it
+//!   fires on its own table, and that the table's owner has not changed. Otherwise another role's type or trigger could
+//!   run with its privileges.
 //! - **Write to none of the relay's tables, and read one only if its owner is trusted.** After the short migration, the
 //!   relay's role owns them.
 //! - **Name no column in a trigger's `WHEN`**, because PostgreSQL would then refuse to change or drop that column.
@@ -69,7 +69,8 @@ impl Trigger {
         let table = quote_table(table);
         let trigger = match self {
             Self::Order => format!(
-                "CREATE CONSTRAINT TRIGGER {name} AFTER INSERT ON {table}\n    DEFERRABLE INITIALLY DEFERRED FOR EACH ROW"
+                "CREATE CONSTRAINT TRIGGER {name} AFTER INSERT ON {table}
+    DEFERRABLE INITIALLY DEFERRED FOR EACH ROW"
             ),
             // Every release of walpost turns off both kinds of scan for its own deletes.
             Self::Deleted => format!(
@@ -183,7 +184,8 @@ impl Bodies {
         [Since::Creation, Since::FirstPoll].iter().any(|since| without_spaces(&self.of(function, *since)) == stored)
     }
 
-    /// Returns the statement that ends a function on another table, or on one whose owner lacks the function's privileges.
+    /// Returns the statement that ends a function on another table, or on one whose owner lacks the function's
+    /// privileges.
     fn leave_other_tables(&self) -> String {
         let is_fired = match self.partition_key {
             Some(_) => "oid IN (SELECT pg_partition_ancestors(TG_RELID))",
@@ -197,9 +199,9 @@ impl Bodies {
         )
     }
 
-    /// A row keeps its ID if no higher one has been drawn, or if no other transaction has committed one with its key. Only
-    /// `READ COMMITTED` can see the latter. A search through many IDs ignores the key, so that it holds for all rows of
-    /// the transaction. A search through few is not worth a lock on every partition.
+    /// A row keeps its ID if no higher one has been drawn, or if no other transaction has committed one with its key.
+    /// Only `READ COMMITTED` can see the latter. A search through many IDs ignores the key, so that it holds for all
+    /// rows of the transaction. A search through few is not worth a lock on every partition.
     ///
     /// A setting with the function's name tells the transaction's later rows up to which ID they can stay. It is 0 once
     /// a row has a new ID, because all later rows must follow that one.

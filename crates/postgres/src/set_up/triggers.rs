@@ -245,7 +245,8 @@ impl TableWithTriggers {
     pub async fn all(session: &Session) -> Result<Vec<Self>, Error> {
         let query = format!(
             "SELECT DISTINCT nspname::text AS schema, relname::text AS name, pg_has_role(relowner, 'USAGE') AS is_owned
-             FROM pg_trigger JOIN pg_class ON pg_class.oid = tgrelid JOIN pg_namespace ON pg_namespace.oid = relnamespace
+             FROM pg_trigger JOIN pg_class ON pg_class.oid = tgrelid
+             JOIN pg_namespace ON pg_namespace.oid = relnamespace
              WHERE tgname IN ({}) AND tgparentid = 0",
             Trigger::names()
         );

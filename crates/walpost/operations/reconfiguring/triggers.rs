@@ -1,5 +1,5 @@
-//! Drops the triggers of a table that is no longer polled. They would go on refusing deletes, because nothing else marks
-//! a row as sent.
+//! Drops the triggers of a table that is no longer polled. They would go on refusing deletes, because nothing else
+//! marks a row as sent.
 
 use std::time::Duration;
 

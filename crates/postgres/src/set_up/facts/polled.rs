@@ -187,8 +187,8 @@ impl PolledFacts {
                     (SELECT min(name) FROM sequences
                      WHERE name <> $2 AND fills_column AND seqincrement = 1 AND seqcache = 1 AND NOT seqcycle)
                         AS plain_serial,
-                    EXISTS (SELECT FROM pg_trigger WHERE tgrelid IN ({tables}) AND NOT tgisinternal AND tgtype & 16 = 16)
-                        AS has_update_trigger
+                    EXISTS (SELECT FROM pg_trigger WHERE tgrelid IN ({tables})
+                                AND NOT tgisinternal AND tgtype & 16 = 16) AS has_update_trigger
              FROM pg_class AS outbox
              WHERE oid = {oid}",
             tables = with_partitions(table),

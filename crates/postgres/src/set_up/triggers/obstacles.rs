@@ -16,7 +16,8 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
     SELECT concat('the trigger ', quote_ident(tgname), ' would fire on its update') FROM pg_trigger
     WHERE tgrelid IN ({tables}) AND tgtype & 16 = 16 AND tgenabled IN ('O', 'A') AND NOT tgisinternal
         AND tgname <> 'walpost_watch'
-        AND (cardinality(tgattr::int2[]) = 0 OR EXISTS (SELECT FROM id WHERE attrelid = tgrelid AND attnum = ANY (tgattr)))
+        AND (cardinality(tgattr::int2[]) = 0
+            OR EXISTS (SELECT FROM id WHERE attrelid = tgrelid AND attnum = ANY (tgattr)))
     UNION ALL
     SELECT concat('the rule ', quote_ident(rulename), ' would apply to its update')
     FROM outbox JOIN pg_rewrite ON ev_class = outbox.oid WHERE ev_type = '2' AND ev_enabled IN ('O', 'A')
@@ -24,7 +25,8 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
     SELECT 'row-level security is forced on the table' FROM outbox WHERE relrowsecurity AND relforcerowsecurity
     UNION ALL
     SELECT 'the owner of the table may not read and update it' FROM outbox
-    WHERE NOT (has_table_privilege(relowner, outbox.oid, 'SELECT') AND has_table_privilege(relowner, outbox.oid, 'UPDATE'))
+    WHERE NOT (has_table_privilege(relowner, outbox.oid, 'SELECT')
+        AND has_table_privilege(relowner, outbox.oid, 'UPDATE'))
     UNION ALL
     SELECT concat('the foreign key ', quote_ident(conname), ' refers to the ID')
     FROM id JOIN pg_constraint ON confrelid = attrelid AND attnum = ANY (confkey)

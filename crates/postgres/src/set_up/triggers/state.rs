@@ -260,8 +260,8 @@ fn harm(trigger: Trigger) -> &'static str {
     }
 }
 
-/// Returns whether the ID column exists only for walpost: `init` is about to add it, it has walpost's name, or it is the
-/// identity column of walpost's layout.
+/// Returns whether the ID column exists only for walpost: `init` is about to add it, it has walpost's name, or it is
+/// the identity column of walpost's layout.
 fn is_own_id(source: &PollSource, shape: &Table, id: &str, catalog: &Catalog) -> bool {
     let has_column = |name: &str| shape.kind_of(name).is_some();
     if publishes_id(source, id) {
@@ -338,7 +338,8 @@ impl Catalog {
                     EXISTS (SELECT FROM pg_depend JOIN pg_sequence ON seqrelid = objid
                             WHERE refclassid = 'pg_class'::regclass AND (refobjid, refobjsubid) = (class.oid, attnum))
                         AS has_id_sequence,
-                    coalesce(has_schema_privilege(relowner, to_regnamespace('walpost'), 'CREATE'), true) AS owner_may_create
+                    coalesce(has_schema_privilege(relowner, to_regnamespace('walpost'), 'CREATE'), true)
+                        AS owner_may_create
              FROM pg_class AS class LEFT JOIN pg_attribute ON attrelid = class.oid AND attname = {id}
              WHERE class.oid = {oid}",
             moving_column = obstacles::in_partition_key(table, &written),

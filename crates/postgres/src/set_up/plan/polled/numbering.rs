@@ -1,8 +1,8 @@
 //! Adds the ID column to an existing table, without a rewrite.
 //!
 //! The column starts as 0 in the existing rows, and its sequence starts above any number that those can need. They are
-//! then numbered in batches, while the application keeps writing. No relay starts before the column has its index, which
-//! is built afterwards. The rows that are already sent need their order too, for a replay.
+//! then numbered in batches, while the application keeps writing. No relay starts before the column has its index,
+//! which is built afterwards. The rows that are already sent need their order too, for a replay.
 
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
@@ -144,7 +144,8 @@ PERFORM setval({sequence}, start)",
                     "the table has no time column, so its rows are numbered by their last write, which can reorder the \
                      unsent events of a key"
                         .to_owned(),
-                    "set time_column in [[outbox]] to a timestamp column, or let the old relay publish those rows first",
+                    "set time_column in [[outbox]] to a timestamp column, or let the old relay publish those rows \
+                     first",
                 ),
             };
             self.report(Severity::Note, codes::POLL_ROWS_UNORDERED, &message, remedy);
