@@ -3,7 +3,7 @@
 use walpost_testkit::destinations::{Reply, Server as _, Webhook};
 use walpost_testkit::servers::shared_kafka;
 
-use crate::support::dlq::{open, wait_for_open};
+use crate::support::dlq::wait_for_open;
 use crate::support::events::{call, stop};
 use crate::support::rig::{LIMIT, Rig, eventually};
 use crate::support::shop::{MODES, Shop, TOPIC};
@@ -105,7 +105,8 @@ fn missing_route_in_a_json_field_parks_its_polled_key() {
     shop.rig.configure(|config| config.outbox_key("json_fields", r#"{ aggregate_type = "payload:$.route" }"#));
     shop.rig.init();
     shop.rig.sql(
-        r#"INSERT INTO outbox (aggregate_id, event_type, payload) VALUES ('42', 'E', '{}'), ('42', 'E', '{"route": "order"}')"#,
+        r#"INSERT INTO outbox (aggregate_id, event_type, payload)
+           VALUES ('42', 'E', '{}'), ('42', 'E', '{"route": "order"}')"#,
     );
     let _relay = shop.rig.start();
     wait_for_open(&shop.rig, 2);
@@ -142,10 +143,10 @@ fn erasure_of_a_route_finds_its_rows_behind_an_unroutable_one() {
     let _relay = shop.rig.start();
     insert(&shop, &[("'new order'", "42", 1), ("'invoice'", "42", 2), ("'order'", "42", 3)]);
     wait_for_open(&shop.rig, 3);
-    let erase = shop.rig.walpost.begin(&["dlq", "erase", "--key", "42", "--route", "invoice", "--yes"]).unwrap();
-    eventually("the mark", || open(&shop.rig, &["--state", "drop"]).len() == 1);
+    shop.call("dlq erase --key 42 --route invoice --wait 0s --yes")
+        .assert_said(12, &["[dlq_erase_incomplete] … 1 open … another route"]);
     shop.call("dlq drop --id 1 --yes").assert_success();
-    erase.wait(LIMIT).unwrap().assert_said(0, &["erased 1 dead letter"]);
+    shop.call("dlq erase --key 42 --route invoice --yes").assert_said(0, &["erased 1 dead letter"]);
     expect(&receiver, TOPIC, &["3"]);
     expect(&receiver, INVOICES, &[]);
 }

@@ -81,7 +81,8 @@ impl PolledTable {
         }
         let query = format!(
             "WITH RECURSIVE head (
-                 walpost_key, walpost_first, walpost_is_parked, walpost_whole_key, walpost_is_unroutable, walpost_next_key
+                 walpost_key, walpost_first, walpost_is_parked, walpost_whole_key, walpost_is_unroutable,
+                 walpost_next_key
              ) AS (
                  SELECT NULL::int8, NULL::int8, false, NULL::int8, false, '{lowest}'::int8
                  UNION ALL

@@ -118,11 +118,7 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     if open == 0 {
         return Ok(());
     }
-    let cause = if RelayWatch::open(settings).await.may_be_running().await {
-        "it may be too late, because the relay may be retrying a replay; restart the relay, which ends its retries"
-    } else {
-        "only a running relay can drop an open one, and the marks stay until it does; start the relay"
-    };
+    let cause = why_open(settings, &admin, &filter, &later).await?;
     let message = format!(
         "[dlq_erase_incomplete] {} remained after {:?}: {cause}, and then run: {}",
         counted(open, "open dead letter"),
@@ -130,6 +126,24 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
         options.command()
     );
     Err(CommandError::with_message(Exit::Unreachable, message))
+}
+
+/// Returns why some of these entries are still open, and the next step.
+async fn why_open(
+    settings: &Settings,
+    admin: &AnyDlqAdmin,
+    filter: &Filter,
+    entries: &[Listed],
+) -> Result<&'static str, CommandError> {
+    let relay = RelayWatch::open(settings).await;
+    if !relay.may_be_running().await {
+        return Ok("only a running relay can drop an open one, and the marks stay until it does; start the relay");
+    }
+    let reached = relay.within_reach(admin, filter).await?;
+    if entries.iter().any(|entry| reached.contains(&entry.id)) {
+        return Ok("it may be too late, because the relay may be retrying a replay; restart it to end its retries");
+    }
+    Ok("they will not be sent, but are parked behind a dead letter of another route; replay or drop that one")
 }
 
 /// Gives each parked entry the route of its row, because it is listed with that of the dead letter that it follows.

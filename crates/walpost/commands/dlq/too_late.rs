@@ -63,7 +63,7 @@ impl<'a> RelayWatch<'a> {
     }
 
     /// Returns the open entries that are within a relay's reach, in the queues that a filter can match.
-    async fn within_reach(&self, admin: &AnyDlqAdmin, filter: &Filter) -> Result<Ids, Error> {
+    pub(super) async fn within_reach(&self, admin: &AnyDlqAdmin, filter: &Filter) -> Result<Ids, Error> {
         let is_parking = self.settings.dead_letter().policy().is_parking();
         let mut queues = BTreeMap::new();
         let mut ids = Ids::new();
