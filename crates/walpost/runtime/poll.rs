@@ -100,7 +100,9 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             if let Some(refusal) = confirmation::refusal(&sql, polled.settings).await? {
                 return Err(CommandError::refusal(&refusal).into());
             }
-            if let Some(undecided) = polled.triggers(&sql, &table).await?.undecided() {
+            if !table.was_polled(&sql).await?
+                && let Some(undecided) = polled.triggers(&sql, &table).await?.undecided()
+            {
                 return Err(CommandError::refusal(&undecided).into());
             }
             // Before this instance joins, because a running poller shows that the switch has been made.

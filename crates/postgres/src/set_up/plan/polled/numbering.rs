@@ -212,7 +212,7 @@ LOOP
                 EXIT;
             EXCEPTION WHEN lock_not_available THEN
                 IF walpost_attempt = {BATCH_ATTEMPTS} THEN RAISE; END IF;
-                PERFORM pg_sleep(0.1);
+                PERFORM pg_sleep_for('100 ms');
             END;
         END LOOP;
         COMMIT AND CHAIN;
