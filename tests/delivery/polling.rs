@@ -12,13 +12,14 @@ fn default_router_publishes_the_columns_of_the_reference_table() {
     let rig = Polling::ready("poll_defaults");
     rig.sql(
         r#"INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, headers, correlation_id, occurred_at)
-           VALUES ('order', 'ö''\1', 'Placed', '{"a": "x\ty"}', '{"sequence": 4}', 'c-1', '2026-01-02 03:04:05.678+02')"#,
+           VALUES ('order', 'ö''\1', 'Placed', '{"a": "x\ty"}', '{"sequence": 4}', 'c-1', now() - interval '1 hour')"#,
     );
     let relay = rig.start_polling();
     rig.wait_for_count("status = 'sent' AND sent_at IS NOT NULL AND attempt_count = 0", 1);
     let [record] = &rig.records()[..] else { panic!("expected one record") };
     assert_eq!((record.key_text(), record.value_text()), (r"ö'\1".to_owned(), r#"{"a": "x\ty"}"#.to_owned()));
-    assert_eq!(record.timestamp_ms, Some(1_767_315_845_678));
+    let occurred_at = rig.value("SELECT floor(extract(epoch FROM occurred_at) * 1000) FROM outbox");
+    assert_eq!(record.timestamp_ms, Some(occurred_at.parse().unwrap()));
     let headers: Vec<_> = record.headers.iter().map(|(name, _)| (name.as_str(), record.header(name))).collect();
     let id = rig.value("SELECT message_id FROM outbox");
     let expected = [
