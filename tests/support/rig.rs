@@ -246,7 +246,8 @@ impl Rig {
 
     /// Selects the stdout sink, as if the rig had been set up with it.
     pub(crate) fn use_stdout(&mut self) {
-        self.sql("DELETE FROM walpost.destination; DELETE FROM walpost.coverage; DELETE FROM walpost.coverage_range");
+        self.sql("DELETE FROM walpost.destination WHERE sink <> ''");
+        self.sql("DELETE FROM walpost.coverage; DELETE FROM walpost.coverage_range");
         self.configure(Config::stdout);
     }
 

@@ -9,7 +9,8 @@ use crate::support::rig::{Rig, eventually};
 type Staged = (&'static str, &'static str, &'static str);
 
 const UNPUBLISH: &str =
-    "SELECT pg_drop_replication_slot('walpost'); DELETE FROM walpost.checkpoint; DROP PUBLICATION walpost";
+    "SELECT pg_drop_replication_slot('walpost'); DELETE FROM walpost.checkpoint; DROP PUBLICATION walpost;
+     DELETE FROM outbox";
 
 const EMPTY_DATABASE: &str = "SELECT pg_drop_replication_slot('walpost'); DROP PUBLICATION walpost;
                               DROP TABLE outbox; DROP SCHEMA walpost CASCADE";
@@ -43,7 +44,7 @@ const IN_WAL_MODE: &[Staged] = &[
         "check",
         "not_initialized",
         "SELECT pg_drop_replication_slot('walpost'); DELETE FROM walpost.checkpoint; GRANT ALL ON walpost.checkpoint \
-         TO walpost",
+         TO walpost; DELETE FROM outbox",
     ),
     ("check", "publication_missing", UNPUBLISH),
     ("init", "role_lacks_create", UNPUBLISH),

@@ -99,7 +99,6 @@ impl Site {
 
     pub(super) fn change_destination(&mut self, change: impl FnOnce(Config) -> Config) {
         self.shop.configure(change).unwrap();
-        self.shop.sql(Role::Relay, "DELETE FROM walpost.destination").unwrap();
     }
 
     pub(super) fn receiver(&self) -> &Receiver {

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde_json::Value;
 use walpost_core::problem::hint::Hint;
-use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
+use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE};
 use walpost_testkit::relay::{Relay, Says as _, ask};
 use walpost_testkit::servers::{free_port, wait_until};
 
@@ -142,7 +142,6 @@ fn healthy(mode: Mode) {
 fn broker_is_down(mode: Mode) {
     let mut scene = Scene::new(mode);
     scene.shop.configure(|config| config.kafka(&format!("127.0.0.1:{}", free_port().unwrap()))).unwrap();
-    scene.shop.sql(Role::Relay, "DELETE FROM walpost.destination").unwrap();
     let relay = scene.start();
     scene.shop.insert(ROUTE, "42", "1").unwrap();
     scene.assert_matches("broker_is_down", Some(&relay), "[sink_unreachable]");

@@ -21,11 +21,12 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::client::sql;
 use walpost_postgres::continuity::{backlog, is_slot_read, oldest_row_xid};
+use walpost_postgres::objects::RelayTable;
 use walpost_postgres::own_records::destination::{note, store_note};
 use walpost_postgres::wal::temporary::older_rows::{OlderRows, older_rows};
 
-use super::patterns;
 use super::wanted::Choice;
+use super::{patterns, support};
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::CommandError;
@@ -171,6 +172,11 @@ async fn compare(sql: &sql::Session, settings: &Settings) -> Result<Comparison, 
     if open.is_empty() || !is_unused(settings).await {
         return Ok(comparison);
     }
+    // A role that cannot use walpost's records sees no earlier answer or start, so only a proof may stop its relay.
+    let sees_answers = RelayTable::Destination.is_usable(sql).await?;
+    if !sees_answers && !settings.checkpoint().is_beside_the_slot() {
+        return Ok(comparison);
+    }
     for table in open {
         let found = match comparison.answers.get(&table.to_string()) {
             Some(_) => OlderRows::Present,
@@ -184,7 +190,8 @@ async fn compare(sql: &sql::Session, settings: &Settings) -> Result<Comparison, 
                 comparison.undecided.push(table);
             }
             // Another role may find out.
-            OlderRows::Unknown => comparison.undecided.push(table),
+            OlderRows::Unknown if sees_answers => comparison.undecided.push(table),
+            OlderRows::Unknown => {}
         }
     }
     Ok(comparison)
@@ -270,7 +277,11 @@ async fn describe(
         }
     }
     let leave = Hint::new("to leave them unsent, as when another relay has published them, run: ");
-    let hint = send.also(leave.walpost("init --older-rows leave"));
+    let mut hint = send.also(leave.walpost("init --older-rows leave"));
+    if !RelayTable::Destination.is_usable(sql).await? {
+        let grant = support::remedy(sql).await?;
+        hint = Hint::new("this role cannot read a decision in walpost.destination, so first ").append(grant).also(hint);
+    }
     let has = if comparison.is_certain { "has" } else { "may have" };
     let message =
         format!("the table {has} rows from before the slot, so nothing is published until you decide about them");

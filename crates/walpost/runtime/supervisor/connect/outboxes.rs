@@ -42,7 +42,9 @@ impl Supervisor {
         // Before this relay writes any WAL, so that even the shortest session can pass the sample.
         let sample = origin::sample(sql, &self.settings).await?;
         let coverage = self.check_publications(sql).await?;
-        if let Some(refusal) = Box::pin(older_rows::refusal(sql, &self.settings)).await? {
+        if !self.milestones.has_streamed
+            && let Some(refusal) = Box::pin(older_rows::refusal(sql, &self.settings)).await?
+        {
             return Err(AttemptEnd::Unpublished(refusal));
         }
         let horizon = origin::horizon(sql, &self.settings, server, stored.as_ref()).await?;
