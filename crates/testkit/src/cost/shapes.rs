@@ -242,7 +242,10 @@ impl Metered {
 
     fn init(&self, options: &[&str]) -> Result<(), Error> {
         let arguments = [&["init", "--grant-to", Role::Relay.name()], options].concat();
-        let ended = self.shop.call_as(Role::Administrator, &arguments)?;
+        let mut ended = self.shop.call_as(Role::Administrator, &arguments)?;
+        if ended.log.contains("--older-rows") {
+            ended = self.shop.call_as(Role::Administrator, &[&arguments[..], &["--older-rows", "leave"]].concat())?;
+        }
         if !ended.status.success() {
             return Err(Error::Refused { command: "init", status: ended.status, log: ended.log });
         }
