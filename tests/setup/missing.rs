@@ -24,7 +24,7 @@ fn assert_one_error(rig: &Rig, pattern: &str) {
 fn check_before_init_has_one_error() {
     let mut rig = printing("before");
     assert_one_error(&rig, "[outbox_table_missing] … the publication, the slot, the relay's tables");
-    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS})"));
+    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}, PRIMARY KEY (id))"));
     assert_one_error(&rig, "[publication_missing] … the slot, the relay's tables");
     rig.configure(|config| config.set("source", "mode", "'poll'").outbox_key("layout", "'debezium'"));
     assert_one_error(&rig, "[poll_not_set_up]");
@@ -48,7 +48,7 @@ fn check_before_init_keeps_the_errors_that_init_would_not_solve() {
 fn init_names_the_columns_that_it_adds() {
     let mut rig = printing("columns");
     rig.configure(|config| config.set("source", "mode", "'poll'").outbox_key("layout", "'debezium'"));
-    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS})"));
+    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}, PRIMARY KEY (id))"));
     let columns = r#""status", "attempt_count", "next_attempt_at", "last_error", "sent_at""#;
     rig.call(&["init"]).assert_said(0, &[&format!("public.outbox … {columns}")]);
 }

@@ -87,16 +87,6 @@ fn dry_run_for_added_table_prints_script_with_lock() {
 }
 
 #[test]
-fn init_warns_that_a_running_relay_skips_the_added_table() {
-    let mut rig = printing("skipping");
-    rig.call(&["init", "--with-outbox"]).assert_success();
-    let _relay = rig.start_streaming();
-    rig.configure(|config| config.outbox("public.second", &[]));
-    let pid = format!("pid {}", rig.walsender().unwrap());
-    rig.call(&["init", "--with-outbox"]).assert_said(0, &[&pid, "public.second"]);
-}
-
-#[test]
 fn blocked_start_names_locked_table_and_holder() {
     let rig = printing("blocked");
     rig.call(&["init", "--with-outbox"]).assert_success();

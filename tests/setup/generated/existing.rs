@@ -126,7 +126,11 @@ fn poll_mode_numbers_a_partitioned_table_for_every_writer() {
                 format!("INSERT INTO {table} (aggregatetype, aggregateid, payload) VALUES ('order', '7', '1')");
             shop.sql(Role::Application, &insert).unwrap();
         }
-        assert_eq!(shop.value("SELECT max(walpost_id) FROM outbox").unwrap(), (rows + 2).to_string());
+        let numbered = "SELECT count(DISTINCT walpost_id) FROM outbox WHERE walpost_id > 0";
+        assert_eq!(shop.value(numbered).unwrap(), (rows + 2).to_string());
+        let is_ordered = "SELECT array_agg(walpost_id ORDER BY created_at, walpost_id) = array_agg(walpost_id ORDER BY walpost_id)
+                          FROM outbox";
+        assert_eq!(shop.value(is_ordered).unwrap(), "t");
         let checked = shop.call(&["check"]).unwrap();
         assert!(checked.code() == Some(0) && !checked.output.contains("[poll_id_"), "{}", checked.output);
     }
