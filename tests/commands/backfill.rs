@@ -119,6 +119,40 @@ fn covers_an_outbox_that_is_added_later() {
 }
 
 #[test]
+fn a_table_with_rows_is_added_only_after_a_decision() {
+    for choice in ["send", "leave"] {
+        let mut rig = Rig::ready("backfill_asked", &["public.outbox"]);
+        rig.insert("first", 0, 3);
+        rig.catch_up();
+        rig.add_outbox("public.second", &[]);
+        rig.workload().create().unwrap();
+        rig.sql("ALTER TABLE second ADD created_at timestamptz NOT NULL DEFAULT clock_timestamp()");
+        let insert = |seq: u32| {
+            format!(
+                "INSERT INTO second VALUES (gen_random_uuid(), 'order', 'k', 'Changed', '{{\"seq\": {seq}}}', {seq})"
+            )
+        };
+        rig.sql(&insert(0));
+        let choices = ["[rows_before_slot] … public.second", "--older-rows send", "--older-rows leave"];
+        rig.call(&["init"]).assert_said(4, &choices);
+        assert_eq!(rig.value("SELECT count(*) FROM pg_publication_tables WHERE tablename = 'second'"), "0");
+
+        let init = rig.call(&["init", "--older-rows", choice]);
+        init.assert_success();
+        assert!(!init.output.contains("[rows_before_publication]"), "{}", init.output);
+        rig.sql(&insert(1));
+        rig.catch_up();
+        if choice == "leave" {
+            assert_eq!(records(&rig).len(), 4);
+        } else {
+            rig.assert_delivered(Repeats::Forbidden);
+        }
+        let check = rig.call(&["check"]);
+        assert!(!check.output.contains("skipped]"), "{}", check.output);
+    }
+}
+
+#[test]
 fn selects_rows_with_where_and_dead_letters_bad_ones() {
     let (mut rig, _) = events_rig("backfill_where");
     insert(&rig, "a", 5, "1 day");

@@ -19,7 +19,7 @@ pub(super) struct Init {
     dry_run: bool,
     /// What to do with the outbox rows that are older than the slot
     ///
-    /// The relay publishes nothing until that is decided. The option has no effect after the relay's first start.
+    /// The relay publishes nothing until that is decided. After its first start, this applies to added outboxes.
     #[arg(long, value_name = "CHOICE")]
     #[arg(conflicts_with_all = ["retire", "accept_gap", "accept_discarded", "confirm", "alter_publication"])]
     older_rows: Option<OlderRows>,

@@ -11,6 +11,7 @@ use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::sessions::on_standby;
 use walpost_postgres::client::sql;
@@ -28,7 +29,7 @@ use crate::operations::reconfiguring::{confirmation, triggers};
 use crate::operations::setting_up::older_rows;
 use crate::operations::setting_up::polled::Polled;
 use crate::operations::setting_up::setup::{Preparation, create_dlq_topic, needs_repair, refuse_foreign_code};
-use crate::operations::setting_up::wanted::Extras;
+use crate::operations::setting_up::wanted::{Choice, Extras};
 use crate::output;
 use crate::report::{self, problems};
 
@@ -110,8 +111,12 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     let mut preparation = Box::pin(checks::review(settings, preparation)).await?;
     preparation.check_obstacles()?;
     if run != Run::Dry && preparation.leave_slot_to_relay() {
+        let added = &preparation.plan.added_tables;
+        let with_rows =
+            Box::pin(older_rows::added::decide(preparation.session(), settings, added, extras.older_rows)).await?;
         announce(&preparation.plan);
         preparation.apply_without_slot().await?;
+        Box::pin(settle_added_rows(preparation.session(), settings, &with_rows, extras.older_rows)).await?;
         drop_triggers(preparation.session(), settings).await?;
         return Ok(Progress::LeftToRelay);
     }
@@ -137,6 +142,9 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
         return Ok(Progress::Complete);
     }
     preparation.check_privileges()?;
+    let added = &preparation.plan.added_tables;
+    let with_rows =
+        Box::pin(older_rows::added::decide(preparation.session(), settings, added, extras.older_rows)).await?;
     problems::print(&adoptions, "warning", output::report_problem);
     repair::say_if_set_up(preparation.session(), settings, &preparation.plan, run).await?;
     announce(&preparation.plan);
@@ -146,6 +154,8 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     let prepared = preparation.apply(settings).await?;
     drop_triggers(preparation.session(), settings).await?;
     problems::print(&prepared.warnings, "warning", output::report_problem);
+    Box::pin(settle_added_rows(preparation.session(), settings, &with_rows, extras.older_rows)).await?;
+    preparation.plan.added_tables.retain(|table| !with_rows.contains(table));
     for warning in preparation.warnings(settings).await {
         output::report(Hint::new("note: ").append(warning));
     }
@@ -162,6 +172,25 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     }
     let refusal = Box::pin(older_rows::refusal(preparation.session(), settings)).await?;
     Ok(refusal.map_or(Progress::Complete, |refusal| Progress::Undecided(Box::new(refusal))))
+}
+
+/// Carries out the choice for the tables that had rows when they joined the publication.
+async fn settle_added_rows(
+    sql: &sql::Session,
+    settings: &Settings,
+    tables: &[TableName],
+    choice: Option<Choice>,
+) -> Result<(), CommandError> {
+    if choice == Some(Choice::Send) && !tables.is_empty() {
+        for line in older_rows::request_backfills(sql, settings, tables).await? {
+            report!("{line}");
+        }
+        return Ok(());
+    }
+    for table in tables {
+        records::accept_gap(settings.clone(), table.clone()).await?;
+    }
+    Ok(())
 }
 
 /// Drops the triggers of the outboxes that are no longer polled.

@@ -10,6 +10,7 @@ use walpost_postgres::set_up::{self, Caller};
 use crate::checks;
 use crate::config::Settings;
 use crate::operations::error::SetupError;
+use crate::operations::setting_up::older_rows;
 use crate::operations::setting_up::setup::{Preparation, STATEMENT_TIMEOUT, create_prepared, needs_repair};
 use crate::operations::setting_up::wanted::Extras;
 
@@ -30,6 +31,7 @@ pub async fn create(settings: &Settings) -> Result<(), SetupError> {
     if !preparation.plan.steps.is_empty() {
         preparation = Box::pin(checks::review(settings, preparation)).await?;
     }
+    Box::pin(older_rows::added::decide(preparation.session(), settings, &preparation.plan.added_tables, None)).await?;
     // Without a plan, the start takes over the slot, and logs the same.
     if !preparation.plan.is_empty() {
         for warning in preparation.adoption_warnings(settings).await? {

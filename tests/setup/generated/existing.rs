@@ -128,7 +128,8 @@ fn poll_mode_numbers_a_partitioned_table_for_every_writer() {
         }
         let numbered = "SELECT count(DISTINCT walpost_id) FROM outbox WHERE walpost_id > 0";
         assert_eq!(shop.value(numbered).unwrap(), (rows + 2).to_string());
-        let is_ordered = "SELECT array_agg(walpost_id ORDER BY created_at, walpost_id) = array_agg(walpost_id ORDER BY walpost_id)
+        let is_ordered =
+            "SELECT array_agg(walpost_id ORDER BY created_at, walpost_id) = array_agg(walpost_id ORDER BY walpost_id)
                           FROM outbox";
         assert_eq!(shop.value(is_ordered).unwrap(), "t");
         let checked = shop.call(&["check"]).unwrap();

@@ -6,6 +6,8 @@
 //! Setup and the first start compare each table with the slot, and store the answer until the relay has started. A
 //! backfill in the file, an imported file and a switch from poll mode count as decisions.
 
+pub(crate) mod added;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -118,7 +120,13 @@ pub(crate) async fn decide(sql: &sql::Session, settings: &Settings, choice: Choi
     let Comparison { mut answers, undecided, .. } = compare(sql, settings).await?;
     let Some(summary) = tables::summary(&undecided) else { return Ok(Vec::new()) };
     let (operation, lines) = match choice {
-        Choice::Send => ("send older rows", request_backfills(sql, settings, &undecided).await?),
+        Choice::Send => {
+            for table in &undecided {
+                // The backfill of an earlier slot would count as this one.
+                sql.execute_batch(&backfill::restart_statement(settings, table)).await?;
+            }
+            ("send older rows", request_backfills(sql, settings, &undecided).await?)
+        }
         Choice::Leave => ("leave older rows", vec![format!("The rows of {summary} from before the slot stay unsent")]),
     };
     answers.extend(undecided.iter().map(|table| (table.to_string(), Answer::Decided)));
@@ -129,33 +137,43 @@ pub(crate) async fn decide(sql: &sql::Session, settings: &Settings, choice: Choi
     Ok(lines)
 }
 
-async fn request_backfills(
+/// Requests a backfill of each table, and fails if one could not run. Returns a line for each.
+pub(crate) async fn request_backfills(
     sql: &sql::Session,
     settings: &Settings,
-    undecided: &[TableName],
+    tables: &[TableName],
 ) -> Result<Vec<String>, SetupError> {
-    let earlier = backfill::requests(sql, settings).await?;
-    let mut requests = earlier.clone();
+    let mut requests = requests_with(sql, settings, tables).await?;
     let mut lines = Vec::new();
-    for table in undecided {
-        let Some(column) = order_column(sql, settings, table).await? else {
-            let message = "cannot send the rows from before the slot";
-            let finding = Finding::error(codes::ROWS_BEFORE_SLOT, format!("outbox {table}"), message, unordered(table));
-            return Err(CommandError::refusal(&finding).into());
-        };
+    for table in tables {
+        let column = &requests[&table.to_string()];
         lines.push(format!("The relay will first send the older rows of {table}, in the order of {column:?}"));
-        requests.insert(table.to_string(), column);
-        // The backfill of an earlier slot would count as this one.
-        sql.execute_batch(&backfill::restart_statement(settings, table)).await?;
     }
     backfill::store_requests(sql, settings, &requests).await?;
     let problems: Vec<Finding> =
         backfill::pending(sql, settings, false).await?.into_iter().filter_map(Result::err).collect();
     if !problems.is_empty() {
-        backfill::store_requests(sql, settings, &earlier).await?;
+        for table in tables {
+            requests.remove(&table.to_string());
+        }
+        backfill::store_requests(sql, settings, &requests).await?;
     }
     refuse_errors(&problems)?;
     Ok(lines)
+}
+
+/// Returns the stored requests for backfills, and one for each of these tables.
+async fn requests_with(sql: &sql::Session, settings: &Settings, tables: &[TableName]) -> Result<Requests, SetupError> {
+    let mut requests = backfill::requests(sql, settings).await?;
+    for table in tables {
+        let Some(column) = order_column(sql, settings, table).await? else {
+            let message = "cannot send the older rows";
+            let finding = Finding::error(codes::ROWS_BEFORE_SLOT, format!("outbox {table}"), message, unordered(table));
+            return Err(CommandError::refusal(&finding).into());
+        };
+        requests.insert(table.to_string(), column);
+    }
+    Ok(requests)
 }
 
 async fn compare(sql: &sql::Session, settings: &Settings) -> Result<Comparison, PostgresError> {
@@ -269,15 +287,7 @@ async fn describe(
     comparison: &Comparison,
 ) -> Result<Option<Finding>, PostgresError> {
     let Some(summary) = tables::summary(&comparison.undecided) else { return Ok(None) };
-    let mut send = Hint::new("to send them first, run: ").walpost("init --older-rows send");
-    for table in &comparison.undecided {
-        if order_column(sql, settings, table).await?.is_none() {
-            send = unordered(table);
-            break;
-        }
-    }
-    let leave = Hint::new("to leave them unsent, as when another relay has published them, run: ");
-    let mut hint = send.also(leave.walpost("init --older-rows leave"));
+    let mut hint = choices(sql, settings, &comparison.undecided).await?;
     if !RelayTable::Destination.is_usable(sql).await? {
         let grant = support::remedy(sql).await?;
         hint = Hint::new("this role cannot read a decision in walpost.destination, so first ").append(grant).also(hint);
@@ -290,6 +300,19 @@ async fn describe(
         return Ok(Some(finding));
     }
     Ok(Some(finding.cause("walpost cannot compare it with a copy of the slot, which needs SELECT and a free slot")))
+}
+
+/// Returns one command for each choice.
+async fn choices(sql: &sql::Session, settings: &Settings, tables: &[TableName]) -> Result<Hint, PostgresError> {
+    let mut send = Hint::new("to send them first, run: ").walpost("init --older-rows send");
+    for table in tables {
+        if order_column(sql, settings, table).await?.is_none() {
+            send = unordered(table);
+            break;
+        }
+    }
+    let leave = Hint::new("to leave them unsent, as when another relay has published them, run: ");
+    Ok(send.also(leave.walpost("init --older-rows leave")))
 }
 
 fn unordered(table: &TableName) -> Hint {
