@@ -56,7 +56,6 @@ fn request_without_an_answer_ends_at_the_timeout() {
         shop.set("sink.sqs", key, "'test'");
     }
     shop.set("sink.sqs", "timeout_ms", "300");
-    shop.rig.sql("DELETE FROM walpost.destination");
     shop.write(1, "n");
     let relay = shop.rig.start();
     eventually("a timeout", || relay.log().contains("no response within 300ms"));
@@ -133,7 +132,7 @@ fn sns_gives_the_type_and_the_files_headers_an_attribute_or_refuses_the_file() {
     for key in ["access_key_id", "secret_access_key"] {
         shop.set("sink.sns", key, "'test'");
     }
-    shop.rig.sql("DELETE FROM walpost.destination; ALTER TABLE outbox ALTER payload DROP NOT NULL");
+    shop.rig.sql("ALTER TABLE outbox ALTER payload DROP NOT NULL");
     let five = "v = 'a', w = 'a', x = 'a', y = '{aggregate_id}', z = '{aggregate_id}'";
     shop.rig.configure(|config| config.outbox_key("headers", &format!("{{ {five} }}")));
     let many = "(SELECT jsonb_object_agg('a' || n, 'v') FROM generate_series(1, 20) AS n)";
@@ -208,7 +207,6 @@ fn rotated_key_of_a_profile_is_read_again() {
     shop.set("sink.sqs", "queue_url", &format!("'http://127.0.0.1:{}/1/q.fifo'", queue.port()));
     shop.set("sink.sqs", "region", "'us-east-1'");
     shop.set("sink.sqs", "profile", "'p'");
-    shop.rig.sql("DELETE FROM walpost.destination");
     rotate("OLD");
     let _relay = shop.rig.start();
     shop.write(1, "n");

@@ -245,6 +245,8 @@ fn generated_configuration_needs_only_the_url() {
     shop.call("config check").assert_said(3, &["WEBHOOK_URL"]);
     shop.rig.walpost.set_variable("WEBHOOK_URL", &format!("http://127.0.0.1:{}", receiver.port()));
     shop.rig.init();
+    // The shop was set up with another path.
+    shop.rig.confirm(&shop.call("check").output).assert_success();
     shop.call("check").assert_said(0, &["[destination_untested]"]);
 }
 

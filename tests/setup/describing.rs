@@ -353,8 +353,7 @@ fn check_init_and_run_warn_about_inheriting_tables() {
     for table in ["public.parted", "public.urgent", "later.deep"] {
         rig.add_table(table, table, &[]);
     }
-    for command in ["init", "check"] {
-        let ended = rig.call(&[command]);
+    for ended in [rig.set_up(&[]), rig.call(&["check"])] {
         ended.assert_success();
         assert!(!ended.output.says("[outbox_inheritance_child]"), "{}", ended.output);
     }

@@ -86,6 +86,10 @@ fn server() -> Postgres {
 }
 
 fn migration(number: u32) -> String {
+    // Setup now generates these triggers for each table.
+    if number == 30 {
+        return include_str!("../fixtures/removed_rows.sql").to_owned();
+    }
     let mut files = fs::read_dir(root().join("migrations")).unwrap().map(Result::unwrap);
     let file = files.find(|file| file.file_name().to_string_lossy().starts_with(&format!("{number:04}_"))).unwrap();
     fs::read_to_string(file.path()).unwrap()

@@ -68,7 +68,9 @@ impl Server {
         let ended = self.call(role, line);
         ended.assert_success();
         for code in ["[dlq_exposed]", "[foreign_code]", "[owner_lacks_access]", "[support_table_missing]"] {
-            assert!(!ended.output.contains(code), "{}", ended.output);
+            // A script can raise such a warning.
+            let mut lines = ended.output.lines().filter(|line| !line.contains("RAISE WARNING"));
+            assert!(!lines.any(|line| line.contains(code)), "{}", ended.output);
         }
         ended.output
     }

@@ -121,6 +121,7 @@ fn reports_the_rows_of_an_outbox_that_was_missing_from_the_configuration() {
     let config = Config::new(&rig.database.url(), &name).kafka(shared_kafka().bootstrap());
     let router = [("route.topic.replacement", topic.as_str())];
     rig.configure(|_| config.outbox("public.other", &router));
+    rig.call(&["init", "--retire", "public.events"]).assert_success();
     add(&rig, "events", "skipped");
     rig.catch_up();
     rig.configure(|config| config.outbox("public.events", &router));

@@ -520,6 +520,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
             Flow::Retrying { .. } => self.flow = Flow::Normal,
             // The record was in flight before the failure, so it does not show that the sink has recovered.
             Flow::Resetting { .. } | Flow::ResetFailed { .. } | Flow::Collecting { .. } | Flow::BackingOff { .. } => {
+                if self.ledger.pending().records == 0 {
+                    self.stall_reason = None;
+                }
                 return;
             }
         }

@@ -103,6 +103,10 @@ pub(crate) async fn finding(sql: &sql::Session, settings: &Settings) -> Result<O
 
 /// Announces the decision that `init` will ask for, while there is no slot.
 pub(crate) async fn forecast(sql: &sql::Session, settings: &Settings) -> Option<Finding> {
+    // A lost slot has its own remedy.
+    if has_started(sql, settings).await.unwrap_or(false) {
+        return None;
+    }
     let mut with_rows = Vec::new();
     for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
         let is_decided = settings.is_imported || backfill::is_configured(settings, table);
@@ -272,8 +276,12 @@ async fn has_decision(sql: &sql::Session, settings: &Settings, outbox: &Outbox) 
 
 /// Returns whether a relay, or the program that it replaces, has read the slot.
 async fn was_read(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
-    let has_started = previous(sql, settings).await?.is_some_and(|previous| previous.source == source(settings));
-    Ok(has_started || is_slot_read(sql, settings.slot()).await?)
+    Ok(has_started(sql, settings).await? || is_slot_read(sql, settings.slot()).await?)
+}
+
+/// Returns whether this relay has read a slot of this name.
+async fn has_started(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
+    Ok(previous(sql, settings).await?.is_some_and(|previous| previous.source == source(settings)))
 }
 
 /// Returns `false` if the checkpoint shows an event, as it does after an earlier release has streamed.

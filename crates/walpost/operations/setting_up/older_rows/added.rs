@@ -7,7 +7,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 
-use super::{choices, requests_with, was_read};
+use super::{choices, has_started, requests_with};
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
@@ -53,7 +53,7 @@ async fn undecided(
     added: &[TableName],
 ) -> Result<Vec<TableName>, PostgresError> {
     let mut undecided = Vec::new();
-    if added.is_empty() || settings.is_imported || !was_read(sql, settings).await? {
+    if added.is_empty() || settings.is_imported || !has_started(sql, settings).await? {
         return Ok(undecided);
     }
     let records = added_outboxes::records(sql, settings).load().await?;

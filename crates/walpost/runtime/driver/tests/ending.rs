@@ -29,15 +29,9 @@ async fn failed_stream_reports_cause_and_skips_finish() {
 async fn server_shutdown_closes_stream_during_sink_reset() {
     let fixture = Fixture::new(one_event()).failing(Class::Sink).with_hanging_reset();
     let seen = Rc::clone(&fixture.seen);
-    let (resetting, closed) = (Rc::clone(&seen), Rc::clone(&seen));
-    let (sender, receiver) = oneshot::channel();
-    // The stop is sent only after the stream is closed, which proves that it closed during the reset.
-    let stop = async {
-        until(move || closed.is_closed.get()).await;
-        sender.send(()).unwrap();
-    };
-    let driven = fixture.run(healthy_store, stop, until(move || resetting.resets.get() > 0)).await;
-    receiver.await.unwrap();
+    let resetting = Rc::clone(&seen);
+    let driven = fixture.run(healthy_store, pending(), until(move || resetting.resets.get() > 0)).await;
+    assert!(seen.is_closed.get(), "the reset never ends, so the stream must close before that");
     assert_eq!((driven.end.unsettled, driven.end.needs_reset), (1, true));
 }
 
