@@ -391,7 +391,7 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, settings: &Settings, au
     let keeps_order = settings.dead_letter().policy().is_parking();
     let spinner = progress::wait("selecting the dead letters");
     let pending = match mark {
-        Mark::Drop if is_meant => Pending::Drop(PendingDrop::read(settings, admin, &filter).await?),
+        Mark::Drop if is_meant => Pending::Drop(Box::new(PendingDrop::read(settings, admin, &filter).await?)),
         Mark::Nothing => Pending::Unmark(PendingUnmark::read(settings, admin, &mut filter).await?),
         Mark::Drop | Mark::Replay | Mark::ReplayChanged => Pending::Nothing,
     };
@@ -428,7 +428,7 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, settings: &Settings, au
 
 /// A request that can come too late for a running relay.
 enum Pending<'a> {
-    Drop(PendingDrop<'a>),
+    Drop(Box<PendingDrop<'a>>),
     Unmark(PendingUnmark<'a>),
     Nothing,
 }

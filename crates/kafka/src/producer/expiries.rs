@@ -53,6 +53,9 @@ impl Expiry {
     }
 }
 
+/// The result of one lookup, by topic.
+type TopicExpiries = Vec<(Arc<str>, Expiry)>;
+
 /// The known expiries, and the lookups that are queued or running.
 #[derive(Debug, Default)]
 pub(super) struct Expiries {
@@ -60,7 +63,7 @@ pub(super) struct Expiries {
     known: HashMap<Arc<str>, (Expiry, Instant)>,
     /// The topics of the running lookup, and those that wait for the next one.
     requested: BTreeSet<Arc<str>>,
-    running: Option<JoinHandle<Vec<(Arc<str>, Expiry)>>>,
+    running: Option<JoinHandle<TopicExpiries>>,
 }
 
 impl Expiries {

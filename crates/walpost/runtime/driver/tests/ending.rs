@@ -1,7 +1,5 @@
 //! Tests of how a session ends: through the stream, a stop request, the sink or the checkpoint store.
 
-use tokio::sync::oneshot;
-
 use super::fakes::StoreError;
 use super::*;
 
