@@ -185,7 +185,7 @@ impl Address {
         let mut state = lock(&self.state);
         match &outcome {
             Ok(later) => state.delivered(Discarded { topic, events: *later as u64 + 1, oldest_timestamp_ms }),
-            // The check may have been refused too, and whoever repairs that may not have subscribed yet.
+            // The check may have been refused too, and the operator who repairs that may not have subscribed yet.
             Err(SendError { kind: ErrorKind::RouteClosed | ErrorKind::Denied, .. }) => state.checked = None,
             Err(_) => {}
         }
