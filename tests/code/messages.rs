@@ -89,7 +89,6 @@ fn every_finding_of_the_relay_is_passing_or_lasting() {
         "pattern_not_published",
         "poll_keys_blocked",
         "poll_rows_stuck",
-        "poll_triggers_unused",
         "role_not_table_owner",
         "slot_before_publication",
         "slot_of_other_outbox",

@@ -140,6 +140,9 @@ fn a_table_with_rows_is_added_only_after_a_decision() {
         let init = rig.call(&["init", "--older-rows", choice]);
         init.assert_success();
         assert!(!init.output.contains("[rows_before_publication]"), "{}", init.output);
+        if choice == "send" {
+            rig.call(&["check"]).assert_said(0, &["[outbox_rows_skipped]", "the backfill sends them"]);
+        }
         rig.sql(&insert(1));
         rig.catch_up();
         if choice == "leave" {
@@ -193,7 +196,7 @@ fn is_suggested_for_existing_rows_and_validated_before_any_change() {
          CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false); \
          ALTER TABLE events ALTER aggregateid TYPE text COLLATE any_case",
     );
-    rig.call(&["check"]).assert_said(5, &["[outbox.backfill]"]);
+    rig.call(&["check"]).assert_said(5, &["[rows_before_slot]"]);
     for (backfill, cause) in [
         (r#"{ order_by = "nope" }"#, "column \"nope\""),
         (r#"{ order_by = "payload" }"#, "NULL"),
@@ -226,6 +229,7 @@ fn resumes_and_prunes_from_tables_of_format_1() {
 fn stalled(label: &str) -> (Rig, Relay, String) {
     let mut rig = Rig::with_tables(label, &["public.outbox"]);
     rig.configure(|config| config.outbox_key("backfill", BY_SEQ).set("limits", "in_flight_records", "200"));
+    rig.configure(|config| config.set("dead_letter", "on_closed_route", "'hold'"));
     insert_old_rows(&rig, "outbox", 200);
     rig.sql(
         "INSERT INTO outbox VALUES (gen_random_uuid(), 'gate', 'gate', 'Changed', '{\"seq\": 40}', 40); ANALYZE outbox",

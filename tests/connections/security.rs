@@ -75,7 +75,7 @@ fn libpq_connects(url: &str) -> bool {
 
 #[test]
 #[ignore = "slow: starts many processes or waits for timers"]
-fn every_sslmode_matches_libpq() {
+fn every_sslmode_matches_libpq_except_that_a_named_ca_is_enforced() {
     let (mut rig, _) = guarded("sslmode");
     let scratch = Scratch::new("authority").unwrap();
     let wrong = Certificates::make(scratch.path()).unwrap().authority;
@@ -90,12 +90,14 @@ fn every_sslmode_matches_libpq() {
                     "verify-ca" => is_right,
                     _ => is_right && host != "127.0.0.2",
                 };
+                // libpq falls back to plain text here.
+                let is_stricter = mode == "prefer" && root == Some(&wrong);
                 let root = root.map(|path| format!("&sslrootcert={}", path.display())).unwrap_or_default();
                 let url = format!("{}?sslmode={mode}{root}", address(&rig, "postgres:superuser", host));
                 assert_eq!(libpq_connects(&url), is_expected, "libpq: {url}");
                 set_source_url(&mut rig, &url);
                 let ended = run_to_here(&rig);
-                if is_expected {
+                if is_expected && !is_stricter {
                     ended.assert_success();
                 } else {
                     ended.assert_said(4, &["TLS", "certificate", "[postgres_tls_failed] … sslmode … sslrootcert"]);

@@ -44,6 +44,7 @@ fn partitions_that_were_added_during_a_stop_move_no_key() {
         call(&rig, "replay --since 1h --yes").assert_success();
         assert_hashed_by(&rig, "old", PARTITIONS);
 
+        call(&rig, &format!("init --confirm partitions:{topic}:3:5")).assert_said(2, &["has 6 partitions"]);
         call(&rig, &format!("init --confirm partitions:{topic}:2:6")).assert_said(2, &["use 3 partitions"]);
         rig.confirm(&drained.log).assert_success();
         write(&rig, "new");

@@ -161,13 +161,69 @@ fn copy_a_prepared_transaction_and_an_early_check_of_constraints_keep_the_order(
 }
 
 #[test]
+fn copy_into_several_partitions_keeps_the_order() {
+    let rig = adopting("commit_order_copy", &format!(" PARTITION BY HASH (payload); {PARTITIONS}"));
+    call(&rig, "init").assert_success();
+    let copy = |first: u32, last: u32| {
+        format!(
+            "COPY outbox (aggregate_type, aggregate_id, event_type, payload)
+             FROM PROGRAM 'seq -f order,k,E,%g {first} {last}' (FORMAT csv)"
+        )
+    };
+    rig.sql(&copy(1, 8));
+    overtake(&rig.database.url(), &copy(10, 17), &event(9), "COMMIT");
+    assert_eq!(payloads_by(&rig, "walpost_id"), Vec::from_iter((1..=17).map(|number| number.to_string())).join(" "));
+}
+
+#[test]
+fn a_failed_update_keeps_the_order_within_the_transaction() {
+    let rig = Polling::ready("commit_order_failed");
+    rig.sql(
+        "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''append only''; END';
+         CREATE TRIGGER refuse BEFORE UPDATE ON outbox FOR EACH ROW WHEN (OLD.payload = '3') EXECUTE FUNCTION refuse()",
+    );
+    overtake(&rig.database.url(), &[event(1), event(2), event(3)].join("; "), &event(4), "COMMIT");
+    assert_eq!(payloads_by(&rig, "id"), "1 2 3 4");
+}
+
+#[test]
+fn a_later_deferred_foreign_key_to_the_id_fails_no_commit() {
+    let rig = Polling::ready("commit_order_referenced");
+    rig.sql("CREATE TABLE receipt (event bigint REFERENCES outbox (id) DEFERRABLE INITIALLY DEFERRED)");
+    let slow = format!("{}; INSERT INTO receipt SELECT max(id) FROM outbox", event(2));
+    overtake(&rig.database.url(), &slow, &event(1), "COMMIT");
+    assert_eq!(rig.value("SELECT count(*) FROM receipt"), "1");
+    call(&rig, "check").assert_said(0, &[&format!("{OMITTED} … the foreign key")]);
+}
+
+#[test]
+fn an_owner_without_privileges_still_guards_deletes_and_is_reported() {
+    for (revoke, reason) in [("SCHEMA public", "its schema"), ("SEQUENCE outbox_walpost_id_seq", "the sequence")] {
+        let shop = Ordinary::prepare(&*WALPOST, Mode::Poll).unwrap();
+        shop.call(&["run", "--drain"]).unwrap().assert_success();
+        let sql = format!(
+            "ALTER SCHEMA public OWNER TO CURRENT_USER; GRANT USAGE ON SCHEMA public TO shop_app, walpost;
+             REVOKE ALL ON {revoke} FROM PUBLIC, shop_owner; GRANT SELECT, DELETE ON outbox TO shop_app"
+        );
+        shop.sql(Role::Administrator, &sql).unwrap();
+        shop.insert(ROUTE, "1", "1").unwrap();
+        let refused = shop.sql(Role::Application, "DELETE FROM outbox").unwrap_err();
+        assert!(refused.to_string().contains("[poll_delete_refused]"), "{refused}");
+        shop.call(&["check"]).unwrap().assert_said(0, &[&format!("{OMITTED} … USAGE on {reason}")]);
+    }
+}
+
+#[test]
 fn serializable_writers_do_not_conflict_through_the_trigger() {
     let rig = Polling::ready("commit_order_serializable");
     block_on(async {
         let mut writers = Vec::new();
         for number in (1..=4).rev() {
             let writer = connect(&rig.database.url()).await.unwrap();
-            writer.batch_execute(&format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {}", event(number))).await.unwrap();
+            writer.batch_execute("BEGIN ISOLATION LEVEL SERIALIZABLE; SET LOCAL enable_seqscan = off").await.unwrap();
+            let inserted = writer.query_one(&format!("{} RETURNING ctid::text", event(number)), &[]).await.unwrap();
+            let update = format!("UPDATE outbox SET event_type = 'F' WHERE ctid = '{}'", inserted.get::<_, &str>(0));
+            writer.batch_execute(&update).await.unwrap();
             writers.push(writer);
         }
         // All triggers run before the first commit, so each would see the others' predicate locks.

@@ -41,6 +41,7 @@ pub(crate) async fn skipped_rows(context: &Context) -> Checked {
             slot: if is_watched { SlotCondition::Streaming } else { idle_slot(context).await? },
             can_compare: settings.can_read_back(),
             has_new_deletes: has_deletes && closing::has_new_deletes(sql, settings, &open.table, &open.gap).await?,
+            awaits_backfill: backfill::is_unfinished(sql, settings, &open.table).await?,
         };
         findings.push(report::finding(open, &circumstances));
     }

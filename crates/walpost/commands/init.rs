@@ -185,6 +185,7 @@ async fn settle_added_rows(
         for line in older_rows::request_backfills(sql, settings, tables).await? {
             report!("{line}");
         }
+        report!("If the relay is running, restart it with this file to begin that");
         return Ok(());
     }
     for table in tables {
@@ -195,7 +196,16 @@ async fn settle_added_rows(
 
 /// Drops the triggers of the outboxes that are no longer polled.
 pub(super) async fn drop_triggers(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    for table in triggers::unused(sql, settings).await? {
+    let unused = triggers::unused(sql, settings).await?;
+    if unused.is_empty() {
+        return Ok(());
+    }
+    // Unsent rows stay protected while the operator may still return to poll mode.
+    let unconfirmed = Box::pin(confirmation::review(sql, settings)).await?.unconfirmed;
+    if unconfirmed.iter().any(|change| change.finding.code == codes::MODE_CHANGE_UNCONFIRMED) {
+        return Ok(());
+    }
+    for table in unused {
         match triggers::drop(sql, &table).await? {
             Some(warning) => problems::print(&[warning], "warning", output::report_problem),
             None => report!("Dropped the triggers of poll mode from {}", table.name),

@@ -48,6 +48,7 @@ fn the_script_for_ci_passes_repeatedly() {
         for round in 1..=3 {
             follow(&shell, "testing-applications", "With a real destination");
             assert_eq!(values(&shop, ROUTE).len(), round);
+            shop.sql(Role::Owner, "TRUNCATE outbox").unwrap();
         }
     }
 }

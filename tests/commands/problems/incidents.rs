@@ -43,7 +43,8 @@ incidents! {
     receiver_answers_429: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
     receiver_answers_500: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
     two_causes_at_once: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
-    cause_changes: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
+    // With Pub/Sub, the relay finds the missing topic before it publishes, so the first cause never arises.
+    cause_changes: [webhook_wal], slow [webhook_poll];
     role_is_revoked: [], slow [pubsub_wal, pubsub_poll];
     key_is_revoked: [], slow [pubsub_wal, pubsub_poll];
     topic_has_no_subscription: [], slow [pubsub_wal, pubsub_poll];

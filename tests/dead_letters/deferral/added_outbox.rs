@@ -203,7 +203,9 @@ fn rows_from_before_the_publication_and_from_the_gap_of_a_fill_are_reported() {
     let old = team.0.config();
     let new = team.with_shipping();
     team.0.configure(|_| new.clone()).unwrap();
-    team.0.call_as(Role::Owner, &["init", "--grant-to", "walpost"]).unwrap().assert_success();
+    team.0.call_as(Role::Owner, &["init", "--grant-to", "walpost"]).unwrap().assert_said(4, &["[rows_before_slot]"]);
+    // A migration cannot ask.
+    team.0.migrate(&new).unwrap();
     team.deploy(&new);
     team.follow_hint("init").assert_success();
     team.await_health();

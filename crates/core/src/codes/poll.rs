@@ -89,8 +89,8 @@ section! {
     POLL_TRIGGERS_OMITTED = "poll_triggers_omitted" (Lasting):
         "The table lacks [a trigger](polling-details.md#the-triggers) that keeps the commit order or protects unsent \
          rows. Run `walpost init` as its owner, or follow the hint.";
-    POLL_TRIGGERS_UNUSED = "poll_triggers_unused":
-        "A table that is no longer polled still has its triggers. Run the SQL in the message as its owner.";
+    POLL_TRIGGERS_UNUSED = "poll_triggers_unused" (Lasting):
+        "A table has a trigger that the settings turn off, or is no longer polled. Run the hint's command as its owner.";
     POLL_ROWS_CASCADE = "poll_rows_cascade" (Lasting):
         "A foreign key with `ON DELETE CASCADE` can delete unsent rows. Drop it, or make it `ON DELETE SET NULL`.";
     POLL_DUE_TIME_UNUSED = "poll_due_time_unused" (Lasting):

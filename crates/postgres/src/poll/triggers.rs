@@ -185,34 +185,37 @@ impl Bodies {
     }
 
     /// Returns the statement that ends a function on another table, or on one whose owner lacks the function's
-    /// privileges.
+    /// privileges. `to_regclass` would need a privilege on the schema.
     fn leave_other_tables(&self) -> String {
         let is_fired = match self.partition_key {
             Some(_) => "oid IN (SELECT pg_partition_ancestors(TG_RELID))",
             None => "oid = TG_RELID",
         };
         format!(
-            "PERFORM FROM pg_class WHERE oid = to_regclass({}) AND {is_fired}
-        AND pg_has_role(relowner, current_user, 'USAGE');
+            "PERFORM FROM pg_class WHERE relname = {} AND relnamespace = to_regnamespace({})
+        AND {is_fired} AND pg_has_role(relowner, current_user, 'USAGE');
     IF NOT FOUND THEN RETURN NULL; END IF",
-            quote_literal(&quote_table(&self.table))
+            quote_literal(&self.table.table),
+            quote_literal(&quote_identifier(&self.table.schema))
         )
     }
 
     /// A row keeps its ID if no higher one has been drawn, or if no other transaction has committed one with its key.
     /// Only `READ COMMITTED` can see the latter. A search through many IDs ignores the key, so that it holds for all
-    /// rows of the transaction. A search through few is not worth a lock on every partition.
+    /// later rows of the transaction.
     ///
-    /// A setting with the function's name tells the transaction's later rows up to which ID they can stay. It is 0 once
-    /// a row has a new ID, because all later rows must follow that one.
+    /// Otherwise one statement renumbers the row and all later rows of its transaction. They thus keep their order if
+    /// that statement fails, or if `COPY` fires the triggers partition by partition. A setting with the function's name
+    /// has the range of IDs that need no further work.
     ///
-    /// `ctid` finds the row unless the transaction has updated it. An index lookup would make serializable transactions
-    /// conflict, and `DEFAULT` is NULL in a partition that was attached.
+    /// Two cases update only the row itself, by `ctid`. An index lookup would make serializable transactions conflict.
+    /// It would also lock every partition, which the last row of a transaction does not need.
+    ///
+    /// A deferred foreign key to the ID would fail the commit, so the function looks for one that is newer than itself.
     fn order(&self) -> String {
         let Sql { table, columns, .. } = &self.sql;
         let id = &columns.id;
         let setting = quote_literal(&format!("walpost.{}", Function::Order.name(&self.table)));
-        let mut may_search = "current_setting('transaction_isolation') = 'read committed'".to_owned();
         let is_far = format!("walpost_last - NEW.{id} >= {MANY_IDS}");
         // `NEW` may have an outdated key if the row was updated. `IS TRUE` keeps the planner from an index on the key.
         let is_rival = match &self.key {
@@ -222,44 +225,84 @@ impl Bodies {
             ),
             None => "true".to_owned(),
         };
-        let mut is_in_partition = String::new();
-        if let Some(key) = &self.partition_key {
-            may_search += &format!(" AND {is_far}");
-            is_in_partition += " AND tableoid = TG_RELID";
-            for column in key.iter().map(|name| quote_identifier(name)) {
-                is_in_partition += &format!(" AND {column} = NEW.{column}");
-            }
+        let mut is_alone = "current_setting('transaction_isolation') = 'serializable'".to_owned();
+        if self.partition_key.is_some() {
+            is_alone += &format!(" OR NEW.{id} = currval(walpost_sequence)");
         }
-        let update = format!("UPDATE {table} SET {id} = nextval(walpost_sequence)");
         format!(
             "
-DECLARE walpost_sequence regclass; walpost_last int8; walpost_kept int8; BEGIN
+DECLARE walpost_sequence regclass; walpost_last int8; walpost_alone boolean; walpost_row tid; walpost_xid int8; BEGIN
     {leave_other_tables};
     walpost_sequence := pg_get_serial_sequence({name}, {column});
     walpost_last := coalesce(pg_sequence_last_value(walpost_sequence), 0);
-    walpost_kept := nullif(current_setting({setting}, true), '');
-    IF NEW.{id} >= walpost_last OR NEW.{id} <= walpost_kept THEN RETURN NULL; END IF;
-    IF walpost_kept IS DISTINCT FROM 0 AND {may_search} THEN
+    IF NEW.{id} >= walpost_last THEN RETURN NULL; END IF;
+    IF NEW.{id}::int8 <@ nullif(current_setting({setting}, true), '')::int8range THEN RETURN NULL; END IF;
+    walpost_alone := {is_alone};
+    IF NOT walpost_alone AND current_setting('transaction_isolation') = 'read committed' THEN
         PERFORM FROM {table} WHERE {id} > NEW.{id} AND xmin <> NEW.xmin
             AND {is_rival} LIMIT 1;
         IF NOT FOUND THEN
-            IF {is_far} THEN PERFORM set_config({setting}, walpost_last::text, true); END IF;
+            IF {is_far} THEN
+                PERFORM set_config({setting}, int8range(NEW.{id}, walpost_last, '[]')::text, true);
+            END IF;
             RETURN NULL;
         END IF;
     END IF;
-    {update} WHERE ctid = NEW.ctid{is_in_partition};
-    IF NOT FOUND THEN {update} WHERE {id} = NEW.{id}; END IF;
-    PERFORM set_config({setting}, '0', true);
+    PERFORM FROM pg_trigger JOIN pg_constraint ON pg_constraint.oid = tgconstraint
+        JOIN pg_attribute ON attrelid = confrelid AND attnum = ANY (confkey)
+    WHERE tgrelid = TG_RELID AND confrelid = TG_RELID AND attname = {column};
+    IF FOUND THEN RETURN NULL; END IF;
+    IF walpost_alone THEN
+        {renumber_row};
+        RETURN NULL;
+    END IF;
+    {renumber_later_rows};
+    PERFORM set_config({setting}, int8range(NEW.{id}, walpost_last, '[]')::text, true);
     RETURN NULL;
-EXCEPTION WHEN OTHERS THEN
-    PERFORM set_config({setting}, '{never}', true);
+EXCEPTION WHEN serialization_failure THEN RAISE; WHEN OTHERS THEN
+    PERFORM set_config({setting}, '(,)', true);
     RAISE WARNING USING MESSAGE = 'walpost cannot order the events of this commit', DETAIL = SQLERRM;
     RETURN NULL;
 END",
             leave_other_tables = self.leave_other_tables(),
+            renumber_row = self.renumber_row(),
+            renumber_later_rows = self.renumber_later_rows(),
             name = quote_literal(&quote_table(&self.table)),
             column = quote_literal(&self.id),
-            never = i64::MAX,
+        )
+    }
+
+    /// `currtid2` finds a row that the transaction has updated. `DEFAULT` is NULL in a partition that was attached.
+    fn renumber_row(&self) -> String {
+        let Sql { table, columns, .. } = &self.sql;
+        let id = &columns.id;
+        let update = format!("UPDATE {table} SET {id} = nextval(walpost_sequence)");
+        let mut statements = format!(
+            "walpost_row := currtid2(TG_RELID::regclass::text, NEW.ctid);
+        {update} WHERE ctid = walpost_row"
+        );
+        if let Some(key) = &self.partition_key {
+            statements += " AND tableoid = TG_RELID";
+            for column in key.iter().map(|name| quote_identifier(name)) {
+                statements += &format!(" AND {column} = NEW.{column}");
+            }
+            // The transaction may have changed the row's partition key.
+            statements += &format!(";\n        IF NOT FOUND THEN {update} WHERE {id} = NEW.{id}; END IF");
+        }
+        statements
+    }
+
+    /// A visible row whose transaction is still in progress belongs to this one, or to one of its savepoints.
+    fn renumber_later_rows(&self) -> String {
+        let Sql { table, columns, .. } = &self.sql;
+        let id = &columns.id;
+        format!(
+            "walpost_xid := pg_current_xact_id()::text;
+    WITH walpost_own AS MATERIALIZED (
+        SELECT walpost_old, nextval(walpost_sequence) AS walpost_new
+        FROM (SELECT {id} AS walpost_old FROM {table} WHERE {id} >= NEW.{id} AND 'in progress' = pg_xact_status(
+            (walpost_xid + (xmin::text::int8 - walpost_xid)::bit(32)::int4)::text::xid8) ORDER BY 1) AS walpost_sorted)
+    UPDATE {table} SET {id} = walpost_new FROM walpost_own WHERE {id} = walpost_old AND {id} >= NEW.{id}"
         )
     }
 

@@ -99,7 +99,7 @@ pub(super) fn create_topic(options: &Options, topic: &str) -> Hint {
     }
     let project = &options.project;
     let create = format!("gcloud pubsub topics create {topic} --project {project} --message-retention-duration 7d");
-    let hint = hint.text(", and give that the events which arrive between the two: ");
+    let hint = hint.text(", and rewind the subscription to the events that arrive before it exists: ");
     hint.shell(format!("{create} && {} && {}", subscribe_command(options, topic), seek_command(options, topic)))
 }
 

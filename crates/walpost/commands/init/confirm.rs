@@ -73,18 +73,34 @@ async fn confirm_partitions(
     added: &Added,
 ) -> Result<Option<Hint>, CommandError> {
     let Added { topic, before, now } = added;
+    let stored = partitions::last_counts(sql, settings).await?;
+    if stored.get(topic) == Some(before) {
+        // A mistyped count would move the keys twice.
+        let actual = partitions::added(settings, &stored).await.into_iter().find(|actual| actual.topic == *topic);
+        if actual.as_ref() != Some(added) {
+            let cause = match actual {
+                Some(actual) => format!("the topic has {} partitions, not {now}", actual.now),
+                None => format!("the brokers do not show more than {before} partitions"),
+            };
+            return Err(not_confirmed(&added.to_string(), cause, pending_changes()));
+        }
+    }
     if added.confirm(sql, settings).await? {
         return Ok(Some(Hint::new(format!(
             "the keys of the topic {topic:?} now use {now} partitions. A running instance switches within a minute, \
              and logs topic_partitions_adopted; resume the writers after that"
         ))));
     }
-    let cause = match partitions::last_counts(sql, settings).await?.get(topic) {
+    let cause = match stored.get(topic) {
         Some(stored) if stored >= now => return Ok(None),
         Some(stored) => format!("the keys of the topic use {stored} partitions, not {before}"),
         None => "the relay has stored no count for that topic".to_owned(),
     };
-    Err(not_confirmed(&added.to_string(), cause, Hint::new("for the pending changes, run: ").walpost("check")))
+    Err(not_confirmed(&added.to_string(), cause, pending_changes()))
+}
+
+fn pending_changes() -> Hint {
+    Hint::new("for the pending changes, run: ").walpost("check")
 }
 
 fn not_confirmed(name: &str, cause: String, hint: Hint) -> CommandError {

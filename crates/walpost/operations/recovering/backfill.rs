@@ -111,6 +111,19 @@ pub(crate) async fn may_be_pending(sql: &sql::Session, settings: &Settings) -> R
     Ok(false)
 }
 
+/// Returns whether a backfill of this table is wanted, and is known not to have finished.
+pub(crate) async fn is_unfinished(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+) -> Result<bool, PostgresError> {
+    let is_wanted = wanted(sql, settings).await?.iter().any(|backfill| backfill.table == *table);
+    if !is_wanted || inspect::may_write(sql, "backfill").await? != Some(true) {
+        return Ok(false);
+    }
+    Ok(backfill::load(sql, settings.name(), table).await?.is_none_or(|stored| !stored.is_finished))
+}
+
 /// Returns each backfill that has not finished, or the problem that prevents it. A missing progress table is such a
 /// problem unless the caller `will_create` it.
 pub(crate) async fn pending(

@@ -15,7 +15,7 @@ use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
+use walpost_core::problem::hint::{Hint, role_argument};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -313,6 +313,13 @@ async fn describe(
 /// Returns one command for each choice.
 async fn choices(sql: &sql::Session, settings: &Settings, tables: &[TableName]) -> Result<Hint, PostgresError> {
     let mut send = Hint::new("to send them first, run: ").walpost("init --older-rows send");
+    // The backfill keeps its progress in a table that only an administrator may be able to create.
+    let role = inspect::role(sql).await?;
+    if !role.may_create && !RelayTable::Backfill.is_usable(sql).await? {
+        let command = format!("init --older-rows send --grant-to {}", role_argument(&role.name));
+        send =
+            Hint::new("to send them first, with an administrator's URL in WALPOST_SOURCE__URL, run: ").walpost(command);
+    }
     for table in tables {
         if order_column(sql, settings, table).await?.is_none() {
             send = unordered(table);
@@ -320,7 +327,8 @@ async fn choices(sql: &sql::Session, settings: &Settings, tables: &[TableName]) 
         }
     }
     let leave = Hint::new("to leave them unsent, as when another relay has published them, run: ");
-    Ok(send.also(leave.walpost("init --older-rows leave")))
+    let some = "to send only some, add [outbox.backfill] with a where";
+    Ok(send.also(leave.walpost("init --older-rows leave")).also(some))
 }
 
 fn unordered(table: &TableName) -> Hint {
@@ -341,7 +349,8 @@ async fn order_column(
     let Some(outbox) = settings.outboxes().iter().find(|outbox| outbox.table == *table) else { return Ok(None) };
     let Some(shape) = table_shape(sql, table).await? else { return Ok(None) };
     let id = tables::id_path(outbox);
-    let number = [ORDER_ID, &id].into_iter().find(|name| shape.kind_of(name).is_some_and(Kind::is_integer));
+    let id = if settings.has_walpost_layout(table) { "id" } else { &id };
+    let number = [ORDER_ID, id].into_iter().find(|name| shape.kind_of(name).is_some_and(Kind::is_integer));
     let time = tables::time_column(settings, outbox, &shape, None).unwrap_or_default();
     Ok(number.or(time).map(str::to_owned))
 }

@@ -5,7 +5,7 @@ use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 
-use super::{Finding, quote_identifier, quote_table};
+use super::{Finding, quote_table};
 use crate::admin::inspect::{InspectedTable, Inspection, OutboxSubject, Publication, PublishedTable, Subject, Table};
 use crate::admin::publication_change::PublicationChange;
 use crate::admin::publication_sql;
@@ -229,11 +229,7 @@ fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) 
                 "the publication \"{}\" does not contain the table, so walpost would receive none of its rows",
                 publication.name
             ),
-            Hint::run("init").text(", or run: ").sql(format!(
-                "ALTER PUBLICATION {} ADD TABLE {}",
-                quote_identifier(&publication.name),
-                quote_table(&subject.table)
-            )),
+            Hint::run("init"),
         ),
     })
 }

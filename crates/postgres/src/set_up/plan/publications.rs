@@ -80,7 +80,7 @@ impl Planner<'_> {
     }
 
     fn extend_publication(&mut self, name: &str, tables: &[&TableName]) {
-        let description = "adds the new outboxes to the publication; rows committed before this are not published";
+        let description = "adds the new outboxes to the publication";
         let sql = publication_sql::add_tables(name, tables);
         self.add(Step::new(Action::Alter, Object::Publication(name.to_owned()), description, &sql));
         let Some(owner) = self.facts.owners.as_ref().and_then(|owners| owners.publications.get(name)) else { return };

@@ -28,6 +28,13 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
     WHERE NOT (has_table_privilege(relowner, outbox.oid, 'SELECT')
         AND has_table_privilege(relowner, outbox.oid, 'UPDATE'))
     UNION ALL
+    SELECT 'the owner of the table lacks USAGE on its schema' FROM outbox
+    WHERE NOT has_schema_privilege(relowner, relnamespace, 'USAGE')
+    UNION ALL
+    SELECT 'the owner of the table lacks USAGE on the sequence of its ID'
+    FROM outbox, id JOIN pg_depend ON (refobjid, refobjsubid) = (attrelid, attnum) JOIN pg_sequence ON seqrelid = objid
+    WHERE refclassid = 'pg_class'::regclass AND NOT has_sequence_privilege(relowner, seqrelid, 'USAGE')
+    UNION ALL
     SELECT concat('the foreign key ', quote_ident(conname), ' refers to the ID')
     FROM id JOIN pg_constraint ON confrelid = attrelid AND attnum = ANY (confkey)
     UNION ALL

@@ -209,6 +209,16 @@ impl Triggers {
                 Need::Nothing | Need::Install | Need::Drop | Need::Decision(_) => {}
             }
         }
+        let unwanted = self.with_need(&Need::Drop);
+        if !unwanted.is_empty() {
+            let message = format!("the table still has {}, which the settings turn off", named(&unwanted));
+            findings.push(Finding::warning(
+                codes::POLL_TRIGGERS_UNUSED,
+                subject_of(&self.table),
+                message,
+                self.run_init(),
+            ));
+        }
         if let Some((_, hint)) = problems.first() {
             let message = Vec::from_iter(problems.iter().map(|(problem, _)| problem.as_str())).join("; ");
             findings.push(Finding::warning(

@@ -23,6 +23,8 @@ pub(crate) struct Circumstances {
     pub(crate) can_compare: bool,
     /// Whether the statistics show that others have deleted rows since the gap began.
     pub(crate) has_new_deletes: bool,
+    /// Whether a backfill of the table has yet to finish.
+    pub(crate) awaits_backfill: bool,
 }
 
 /// A replay and a reconciliation leave out the rows that the relay has not passed, so they need the slot.
@@ -133,6 +135,9 @@ pub(crate) fn adoption(table: &TableName, change: Change, has_reader: bool) -> F
 fn remedy(open: &OpenGap, circumstances: &Circumstances) -> Hint {
     if open.is_unlisted {
         return unlisted_hint(&open.table);
+    }
+    if circumstances.awaits_backfill && open.gap.details.change == Change::Added {
+        return Hint::new("the backfill sends them. If it has not begun, start or restart the relay with this file");
     }
     let is_streaming = matches!(circumstances.slot, SlotCondition::Streaming);
     if is_streaming && open.is_new && open.gap.details.change == Change::NewerThanBacklog {
