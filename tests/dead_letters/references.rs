@@ -98,7 +98,9 @@ fn assert_references_work(label: &str, store: Store) {
     rig.call(&["dlq", "show", &first, "--payload"]).assert_said(2, &["[dlq_entry_is_reference]", "--payload --fetch"]);
     let payload = rig.call(&["dlq", "show", &first, "--payload", "--fetch"]).output;
     assert_eq!(payload, rig.value("SELECT payload FROM outbox WHERE seq = 1"));
-    rig.call(&["dlq", "show", &first, "--fetch"]).assert_said(0, &["aggregateid: a", PADDING]);
+    let fetched = rig.call(&["dlq", "show", &first, "--fetch"]);
+    fetched.assert_said(0, &["aggregateid: a"]);
+    assert!(fetched.output.contains(PADDING), "{}", fetched.output);
 
     // Change the primary key of one row and the payload of another. Updates are not published.
     let id = rig.value("SELECT id FROM outbox WHERE seq = 2");

@@ -49,6 +49,10 @@ impl Newcomer {
         let failed = self.shell.run("walpost check 2>&1 && exit 1\ntrue").output;
         let command = &failed[failed.find(start).expect(&failed)..];
         self.shell.run(command.lines().next().unwrap());
+        // Another queue or exchange is another destination.
+        if let Some(at) = failed.find("walpost init --confirm") {
+            self.shell.run(failed[at..].lines().next().unwrap());
+        }
         self.shell.run("walpost check");
     }
 }
