@@ -103,6 +103,7 @@ fn rows_with_one_id_in_several_partitions_keep_their_own_state() {
         assert_eq!(states, [["a", "sent"], ["b", "pending"], ["d", "dead"]], "{label}");
         assert_eq!(rig.numbers(), [1], "{label}");
         // A partition has its own leases, but the same rows.
+        rig.sql("CREATE UNIQUE INDEX ON a (id)");
         let partition = Config::new(&rig.database.url(), rig.database.name()).outbox("public.a", &[]);
         rig.configure(|_| partition.set("source", "mode", r#""poll""#).kafka(shared_kafka().bootstrap()));
         rig.init();
