@@ -102,20 +102,23 @@ fn invoices(shop: &Ordinary) -> usize {
 
 #[test]
 #[ignore = "slow: starts six servers"]
-fn events_from_before_the_first_start_are_published_or_reported() {
+fn events_from_before_the_first_start_are_published_after_a_decision() {
     for_each_set_up(|shop, set_up, mode| {
         create_outbox(&shop, set_up);
         write(&shop, 1);
-        let is_gap = mode == Mode::Wal && set_up != SetUp::Init;
         let init = call(&shop, "init");
-        init.assert_success();
-        assert_eq!(says(&init, "[outbox_rows_skipped]"), is_gap, "{init:?}");
-        let relay = shop.start_instance().unwrap();
-        if is_gap {
-            call(&shop, "status").assert_said(10, &["[outbox_rows_skipped]", "walpost replay … --gap --yes"]);
-            assert_published(&shop, []);
-            call(&shop, "replay --gap --yes").assert_success();
+        if mode == Mode::Wal && set_up != SetUp::Init {
+            init.assert_said(4, &["[rows_before_slot]"]);
+            // The hint names the administrator if only that role can store a backfill's progress.
+            if init.log.contains("--older-rows send --grant-to walpost") {
+                call_as(&shop, Role::Administrator, "init --older-rows send --grant-to walpost").assert_success();
+            } else {
+                call(&shop, "init --older-rows send").assert_success();
+            }
+        } else {
+            init.assert_success();
         }
+        let relay = shop.start_instance().unwrap();
         write(&shop, 2);
         call(&shop, "wait --timeout 100s").assert_success();
         call(&shop, "status").assert_success();

@@ -314,8 +314,8 @@ async fn describe(
 async fn choices(sql: &sql::Session, settings: &Settings, tables: &[TableName]) -> Result<Hint, PostgresError> {
     let mut send = Hint::new("to send them first, run: ").walpost("init --older-rows send");
     // The backfill keeps its progress in a table that only an administrator may be able to create.
-    let role = inspect::role(sql).await?;
-    if !role.may_create && !RelayTable::Backfill.is_usable(sql).await? {
+    if !inspect::may_add_own_table(sql).await? && !RelayTable::Backfill.is_usable(sql).await? {
+        let role = inspect::role(sql).await?;
         let command = format!("init --older-rows send --grant-to {}", role_argument(&role.name));
         send =
             Hint::new("to send them first, with an administrator's URL in WALPOST_SOURCE__URL, run: ").walpost(command);

@@ -188,6 +188,13 @@ pub async fn may_write(session: &Session, name: &str) -> Result<Option<bool>, Er
     Ok(table.map(|table| table.is_reachable && table.is_writable))
 }
 
+/// Returns whether the role may create a table in the schema `walpost`.
+pub async fn may_add_own_table(session: &Session) -> Result<bool, Error> {
+    let statement = "SELECT coalesce(has_schema_privilege(to_regnamespace('walpost'), 'CREATE'),
+                                     has_database_privilege(current_database(), 'CREATE'))";
+    session.query_value(statement, &[]).await
+}
+
 impl RelayTable {
     /// Returns whether it exists, and the role may read and write it.
     pub async fn is_usable(self, session: &Session) -> Result<bool, Error> {
