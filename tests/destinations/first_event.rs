@@ -166,7 +166,10 @@ fn rabbitmq() {
 fn sqs_and_sns() {
     for (sink, variable) in [
         ("sqs", "SQS_QUEUE_URL=$AWS_ENDPOINT_URL/123456789012/other.fifo"),
-        ("sns", "SNS_TOPIC_ARN=arn:aws:sns:us-east-1:123456789012:other.fifo"),
+        (
+            "sns",
+            "SNS_TOPIC_ARN=arn:aws:sns:us-east-1:123456789012:other.fifo WALPOST_SINK__SNS__TOPICS_WITHOUT_SUBSCRIBERS='*'",
+        ),
     ] {
         let server = Aws::sns().unwrap();
         let mut newcomer = Newcomer::new();

@@ -48,8 +48,10 @@ enum Need {
 /// What exists of one trigger.
 #[derive(Debug, Clone, Default)]
 struct Found {
-    /// Whether the table has a trigger of that name, perhaps from an earlier release.
+    /// Whether the table has its own trigger of that name, perhaps from an earlier release.
     exists: bool,
+    /// Whether the table is a partition, and has its parent's trigger. Only the parent can change that.
+    is_inherited: bool,
     /// The body of this table's function, if the trigger calls that.
     body: Option<String>,
     is_enabled: bool,
@@ -297,7 +299,8 @@ async fn evidence_of_deletes(session: &Session, table: &TableName, catalog: &Cat
 impl Found {
     async fn read(session: &Session, table: &TableName, trigger: Trigger) -> Result<Self, Error> {
         let query = format!(
-            "SELECT pg_trigger.oid IS NOT NULL AS exists, CASE WHEN tgfoid = pg_proc.oid THEN prosrc END AS body,
+            "SELECT tgparentid = 0 IS TRUE AS exists, tgparentid <> 0 IS TRUE AS is_inherited,
+                    CASE WHEN tgfoid = pg_proc.oid THEN prosrc END AS body,
                     tgenabled IN ('O', 'A') IS TRUE AS is_enabled,
                     nullif(proowner, relowner)::regrole::text AS other_owner
              FROM pg_class
@@ -311,6 +314,7 @@ impl Found {
         let Some(row) = session.query(&query, &[]).await?.pop() else { return Ok(Self::default()) };
         Ok(Self {
             exists: field(&row, "exists")?,
+            is_inherited: field(&row, "is_inherited")?,
             body: field(&row, "body")?,
             is_enabled: field(&row, "is_enabled")?,
             other_owner: field(&row, "other_owner")?,
@@ -325,6 +329,7 @@ impl Found {
     fn need(&self, bodies: &Bodies, trigger: Trigger) -> Need {
         match &self.other_owner {
             Some(role) => Need::FunctionOf(role.clone()),
+            None if self.is_inherited => Need::Nothing,
             None if self.is_enabled && self.has_body_of(bodies, trigger) => Need::Nothing,
             None => Need::Install,
         }
