@@ -392,7 +392,7 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, settings: &Settings, au
     let spinner = progress::wait("selecting the dead letters");
     let pending = match mark {
         Mark::Drop if is_meant => Pending::Drop(Box::new(PendingDrop::read(settings, admin, &filter).await?)),
-        Mark::Nothing => Pending::Unmark(PendingUnmark::read(settings, admin, &mut filter).await?),
+        Mark::Nothing => Pending::Unmark(Box::new(PendingUnmark::read(settings, admin, &mut filter).await?)),
         Mark::Drop | Mark::Replay | Mark::ReplayChanged => Pending::Nothing,
     };
     // Without parking, later events overtake a dead letter, so nothing waits behind it.
@@ -429,7 +429,7 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, settings: &Settings, au
 /// A request that can come too late for a running relay.
 enum Pending<'a> {
     Drop(Box<PendingDrop<'a>>),
-    Unmark(PendingUnmark<'a>),
+    Unmark(Box<PendingUnmark<'a>>),
     Nothing,
 }
 
