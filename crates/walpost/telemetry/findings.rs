@@ -135,6 +135,7 @@ impl SharedStatus {
     }
 
     /// Like [`raise_once`], for a problem that a check reports too.
+    #[cfg(feature = "kafka")]
     pub(crate) fn raise_unless_shown(&self, finding: Finding, lifetime: Lifetime) {
         let shown = self.measurements().findings.all();
         if !shown.iter().any(|known| known.finding.is_same_problem(&finding)) {
