@@ -176,7 +176,7 @@ fn reports_publication_and_table_problems_with_remedies() {
         (publish_all_tables, Severity::Warning, "FOR ALL TABLES", "--alter-publication only-outboxes"),
         (|i| i.publications[0].inserts = false, Error, "[publication_without_inserts]", "publish = 'insert'"),
         (|i| i.publications[0].updates = true, Warning, "also publishes update,", "--alter-publication only-inserts"),
-        (|i| i.publications[0].tables.clear(), Error, "[outbox_not_published]", "ADD TABLE \"public\".\"outbox\""),
+        (|i| i.publications[0].tables.clear(), Error, "[outbox_not_published]", "run: walpost init"),
         (|i| i.publications[0].tables[0].row_filter = Some("(id > 1)".into()), Note, "(id > 1)", "without WHERE"),
         (
             |i| i.publications[0].tables[0].columns = Some(vec!["id".into()]),
