@@ -16,7 +16,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Cell, Column, Insert, Message, Relation, Tuple};
 use walpost_core::router::event::Event;
 use walpost_core::router::outbox::Outbox;
-use walpost_core::router::{Connector, Options, Routed, Router};
+use walpost_core::router::{Connector, Mapping, Router};
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
 use walpost_core::time::Timestamp;
@@ -77,7 +77,7 @@ fn router(connector: &[(&str, &str)], router: &[(&str, &str)]) -> Router {
     let named = std::iter::once(("topic.prefix", "shop")).chain(connector.iter().copied());
     let connector = ConnectorOptions::from_pairs(named).expect("the options are valid").options;
     let connector = Connector::new(connector, "run").expect("the options are valid");
-    let router = Options::from_pairs(router.iter().copied()).expect("the options are valid").options;
+    let router = Mapping::from_pairs(router.iter().copied()).expect("the options are valid").options;
     Router::of_connector(router, connector).expect("the options are valid")
 }
 
@@ -118,7 +118,7 @@ fn item_factory() -> impl Fn() -> Item {
     let frame = row.insert.clone();
     let cells = &parse(&frame).new.cells;
     let event = Event { identity: IDENTITY, commit_time: row.commit_time, cells, frame: &frame };
-    let Routed::Record(record) = outbox.router.route(binding, &event).expect("the row is good");
+    let record = outbox.router.route(binding, &event).expect("the row is good");
     move || Item { identity: IDENTITY, made: Ok(record.clone()), origin: Origin::Log(row.clone()) }
 }
 

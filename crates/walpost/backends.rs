@@ -7,6 +7,3 @@ pub mod dlq;
 pub(crate) mod dlq_admin;
 pub mod factory;
 pub mod sink;
-
-#[doc(hidden)]
-pub use crate::compat::in_backends::*;

@@ -37,7 +37,7 @@ use walpost_core::time::Timestamp;
 use crate::config::Purpose;
 use crate::exit::Exit;
 use crate::report::problems::Detail;
-use crate::{commands, config, debezium, output, telemetry};
+use crate::{commands, config, output, telemetry};
 
 const CONFIG_NEW_EXAMPLES: &str = "\
 Examples:
@@ -518,7 +518,7 @@ fn perform_config(command: Config) -> Exit {
         Config::Codes => print(&codes::render()),
         Config::Metrics => print(&telemetry::reference::render()),
         Config::Inbox => print(include_str!("../inbox/inbox.sql")),
-        Config::Debezium => print(&debezium::page::render()),
+        Config::Debezium => print(&walpost_import::page::render()),
     }
 }
 

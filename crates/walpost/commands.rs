@@ -81,8 +81,6 @@ pub(crate) use status::{status_with, watch};
 pub(crate) use tail::{Tail, tail};
 pub(crate) use wait::wait;
 
-#[doc(hidden)]
-pub use crate::compat::in_commands::*;
 pub use crate::exit::Outcome;
 pub use crate::operations::recovering::lost_slot::Fill;
 use crate::output::counted;

@@ -53,8 +53,6 @@ use toml::de::DeTable;
 use walpost_core::table::TableName;
 use walpost_sink::ValueType;
 
-#[doc(hidden)]
-pub use crate::compat::in_config::*;
 use crate::input;
 
 /// How a file from `walpost import debezium` begins.

@@ -4,14 +4,11 @@ use std::fmt::Write;
 use std::io::Write as _;
 
 use walpost_core::codes::{self, Code};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::client::error::Class;
-
-#[doc(hidden)]
-pub use crate::compat::in_exit::*;
 
 /// Defines the enum, the codes and their descriptions from one list.
 macro_rules! exits {
@@ -218,8 +215,8 @@ impl CommandError {
 
     /// Returns the [messages](Self::messages) with typed commands. It searches only an error that is plain text.
     pub(crate) fn lines(&self) -> Vec<Hint> {
-        if let Some(diagnostic) = self.cause.downcast_ref::<Diagnostic>() {
-            return vec![diagnostic.to_line()];
+        if let Some(problem) = self.cause.downcast_ref::<Problem>() {
+            return vec![problem.to_line()];
         }
         if let Some(Findings(findings)) = self.cause.downcast_ref() {
             return findings.iter().map(Finding::to_line).collect();
@@ -234,18 +231,18 @@ impl CommandError {
 
     /// Returns all problems on one line, each with its code.
     pub(crate) fn coded_message(&self) -> String {
-        Vec::from_iter(self.diagnostics().iter().map(Diagnostic::to_string)).join("; ")
+        Vec::from_iter(self.problems().iter().map(Problem::to_string)).join("; ")
     }
 
     /// Returns each problem with its parts. Plain errors are read from their messages.
-    pub(crate) fn diagnostics(&self) -> Vec<Diagnostic> {
-        if let Some(diagnostic) = self.cause.downcast_ref::<Diagnostic>() {
-            return vec![diagnostic.clone()];
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        if let Some(problem) = self.cause.downcast_ref::<Problem>() {
+            return vec![problem.clone()];
         }
         if let Some(Findings(findings)) = self.cause.downcast_ref() {
-            return findings.iter().cloned().map(Diagnostic::from).collect();
+            return findings.iter().cloned().map(Problem::from).collect();
         }
-        self.messages().iter().map(|message| Diagnostic::parse(self.exit.default_error_code(), message)).collect()
+        self.messages().iter().map(|message| Problem::parse(self.exit.default_error_code(), message)).collect()
     }
 }
 

@@ -10,7 +10,6 @@ mod checks;
 pub mod cli;
 pub mod commands;
 mod compare;
-mod compat;
 pub mod config;
 pub mod debezium;
 mod destinations;
@@ -26,6 +25,3 @@ mod report;
 pub mod runtime;
 pub mod telemetry;
 mod wall_clock;
-
-#[doc(hidden)]
-pub use compat::*;

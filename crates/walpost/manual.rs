@@ -1,7 +1,7 @@
 //! The manual of this version, inside the program, so that a message can point to it wherever walpost is installed.
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 
 /// The page that lists the others.
@@ -98,7 +98,7 @@ pages! {
 
 /// Returns the text of `page` or `page#section`. The target of a link in the manual, or its path, works too.
 /// For a code, it returns the meaning.
-pub(crate) fn read(reference: &str) -> Result<&'static str, Diagnostic> {
+pub(crate) fn read(reference: &str) -> Result<&'static str, Problem> {
     let (path, section) = reference.split_once('#').unwrap_or((reference, ""));
     let name = path.trim_start_matches("docs/").trim_end_matches(".md");
     match (read_at(name, section), new_place(name, section)) {
@@ -118,13 +118,13 @@ fn new_place(name: &str, section: &str) -> Option<(&'static str, &'static str)> 
     Some((name, section.trim_start_matches('#')))
 }
 
-fn read_at(name: &str, section: &str) -> Result<&'static str, Diagnostic> {
+fn read_at(name: &str, section: &str) -> Result<&'static str, Problem> {
     let Some((_, page)) = PAGES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
         if let Some(entry) = codes::find(name.trim_matches(['[', ']'])) {
             return Ok(entry.meaning);
         }
         let names = Vec::from_iter(PAGES.iter().map(|(name, _)| *name)).join(", ");
-        let failure = Diagnostic::new(codes::USAGE, format!("the manual has no page {name:?}"));
+        let failure = Problem::new(codes::USAGE, format!("the manual has no page {name:?}"));
         return Err(failure.hint(format!("choose one of these: {names}")));
     };
     if section.is_empty() {
@@ -132,7 +132,7 @@ fn read_at(name: &str, section: &str) -> Result<&'static str, Diagnostic> {
     }
     find_section(page, section).ok_or_else(|| {
         let whole = Hint::new("to read all of it, run: ").shell(format!("walpost man --read {name}"));
-        Diagnostic::new(codes::USAGE, format!("the page {name:?} has no section {section:?}")).hint(whole)
+        Problem::new(codes::USAGE, format!("the page {name:?} has no section {section:?}")).hint(whole)
     })
 }
 

@@ -11,10 +11,10 @@ use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Mutex, PoisonError};
 
 use console::Term;
-pub(crate) use problem::{Line, Problem};
+pub(crate) use problem::{Line, ProblemLines};
 pub(crate) use terminal::{laid_out, laid_out_after};
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 pub(crate) use walpost_core::util::counted::counted;
@@ -54,23 +54,23 @@ fn write_error(text: &Hint) {
 }
 
 /// Prints a problem as part of a report.
-pub(crate) fn report_problem(problem: &Problem) {
+pub(crate) fn report_problem(problem: &ProblemLines) {
     keep(writeln!(io::stdout().lock(), "{}", laid_out(&problem.text, &Term::stdout())));
 }
 
 /// Prints a finding as part of a report.
 pub(crate) fn report_finding(label: &str, finding: &Finding) {
-    report_problem(&Problem::new(label, finding.clone()));
+    report_problem(&ProblemLines::new(label, finding.clone()));
 }
 
 /// Prints a problem to standard error.
-pub(crate) fn error_problem(problem: &Problem) {
+pub(crate) fn error_problem(problem: &ProblemLines) {
     write_error(&problem.text);
 }
 
 /// Prints a warning to standard error.
-pub(crate) fn warning(warning: &Diagnostic) {
-    error_problem(&Problem::new("warning", warning.clone()));
+pub(crate) fn warning(warning: &Problem) {
+    error_problem(&ProblemLines::new("warning", warning.clone()));
 }
 
 /// Returns whether this is a control character, a line or paragraph separator, or a bidirectional formatting character.
@@ -115,8 +115,8 @@ pub fn keep(outcome: io::Result<()>) {
 pub fn settled(exit: Exit) -> Exit {
     keep(io::stdout().lock().flush());
     let Some(error) = WRITE_ERROR.lock().unwrap_or_else(PoisonError::into_inner).take() else { return exit };
-    let failure = Diagnostic::new(codes::OUTPUT_FAILED, "cannot write to standard output").cause(error.to_string());
-    error_problem(&Problem::new("error", failure));
+    let failure = Problem::new(codes::OUTPUT_FAILED, "cannot write to standard output").cause(error.to_string());
+    error_problem(&ProblemLines::new("error", failure));
     match exit {
         Exit::Success => Exit::OutputClosed,
         failed => failed,

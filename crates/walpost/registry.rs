@@ -105,11 +105,7 @@ impl Shared {
 }
 
 impl Schemas for Registry {
-    fn encoder(&self, name: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RowError> {
-        self.try_encoder(name, committed).map_err(RouteError::into_released)
-    }
-
-    fn try_encoder(&self, name: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RouteError> {
+    fn encoder(&self, name: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RouteError> {
         let mut subjects = self.shared.subjects();
         let subject = match subjects.get_mut(name) {
             Some(subject) => subject,

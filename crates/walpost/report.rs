@@ -238,7 +238,7 @@ mod tests {
     use walpost_core::dlq::counts::DlqCounts;
 
     use super::*;
-    use crate::output::Problem;
+    use crate::output::ProblemLines;
 
     fn healthy() -> Report {
         Report {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     fn text(report: &Report, detail: Detail) -> String {
-        Problem::of_lines(COLUMN, &report.lines(detail)).into_text().to_string()
+        ProblemLines::of_lines(COLUMN, &report.lines(detail)).into_text().to_string()
     }
 
     #[test]

@@ -8,7 +8,7 @@ use walpost_core::position::{Identity, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Cell, Column, Relation};
 use walpost_core::router::event::Event;
-use walpost_core::router::{Options, Routed, Router};
+use walpost_core::router::{Mapping, Router};
 use walpost_core::table::description::Description;
 use walpost_core::time::Timestamp;
 
@@ -19,10 +19,10 @@ fuzz_target!(|data: &[u8]| {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let mut parts = text.splitn(3, '\n');
     let (Some(regex), Some(replacement), Some(value)) = (parts.next(), parts.next(), parts.next()) else { return };
-    let options = Options {
-        route_topic_regex: regex.to_owned(),
-        route_topic_replacement: replacement.to_owned(),
-        ..Options::default()
+    let options = Mapping {
+        route_regex: regex.to_owned(),
+        topic_replacement: replacement.to_owned(),
+        ..Mapping::default()
     };
     let Ok(router) = Router::new(options) else { return };
     let columns = COLUMNS.map(|name| Column { flags: 0, name, type_id: TEXT, type_modifier: -1 });
@@ -43,7 +43,7 @@ fuzz_target!(|data: &[u8]| {
     };
     let mut binding = router.bind(&relation, &Description::default());
     match router.route(&mut binding, &event) {
-        Ok(Routed::Record(record)) => assert!(!record.topic.is_empty()),
+        Ok(record) => assert!(!record.topic.is_empty()),
         Err(fault) => assert!(!fault.reason.is_empty()),
     }
 });

@@ -1,4 +1,4 @@
-//! A lasting problem cannot be only logged, a suggested command names the caller's file, and findings stay typed.
+//! A lasting problem cannot be only logged, and a suggested command names the caller's file.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -136,13 +136,6 @@ fn suggested_commands_come_from_hints() {
         &have_no_caller,
     );
     assert_eq!(literal, BTreeSet::new(), "use `Hint::walpost` or `hint::command`, which add the caller's -c");
-}
-
-#[test]
-fn only_released_functions_use_the_finding_that_is_text() {
-    let released =
-        ["core/src/diagnostics", "core/src/problem", "admin/preflight.rs", "set_up/released/", "telemetry/events.rs"];
-    assert_eq!(find(r"(\.sentence\b|without_severity)", &released), BTreeSet::new());
 }
 
 #[test]

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use bytes::Bytes;
-use walpost::debezium::page;
 use walpost_core::port::{Sink as _, Ticket};
 use walpost_core::position::{Identity, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Headers, Record};
+use walpost_import::page;
 use walpost_kafka::{Limits, Settings};
 use walpost_testkit::neighbour::OpenTransaction;
 use walpost_testkit::relay::Says;

@@ -76,7 +76,7 @@ impl TableFixture {
     fn start(&self) -> Result<Vec<u64>, String> {
         let inventory = self.wait(store_of(&self.database, self.database.name()).inventory());
         let Inventory { parked, .. } = inventory.map_err(|error| error.to_string())?;
-        Ok(parked.iter().map(|parked| parked.letters).collect())
+        Ok(parked.iter().map(|parked| parked.entries).collect())
     }
 
     /// Marks the first entry to be dropped, and drops it as the relay would.

@@ -106,7 +106,7 @@ fn marks_the_first_entry_last_completes_an_interrupted_erasure_and_reports_unrea
     let mut store = DlqTopic::new(settings, rig.database.name(), &rig.dlq_topic(), DAY);
     let mut large = dead_letter(0, PERSON, row_error("too large"));
     large.row = row("event-0", Some(PERSON.as_bytes()), Some(&vec![b'x'; 2_000_000]));
-    runtime.block_on(store.set_aside(&[large, dead_letter(1, PERSON, Cause::Parked)])).unwrap();
+    runtime.block_on(store.write(&[large, dead_letter(1, PERSON, Cause::Parked)])).unwrap();
     let erase = || rig.call(&["dlq", "erase", "--key", PERSON, "--wait", "0s", "--yes"]);
     erase().assert_said(12, &["[dlq_erase_incomplete] … 2 open"]);
     let records = dlq_records(&rig);
@@ -132,7 +132,7 @@ fn without_a_relay_erases_ended_entries_and_reports_the_open_ones() {
     fixture.conclude(1, Conclusion::Sent);
     fixture.conclude(4, Conclusion::Dropped);
     let mut neighbour = store_of(&fixture.database, "neighbour");
-    fixture.wait(neighbour.set_aside(&[dead_letter(0, "a", row_error("odd"))])).unwrap();
+    fixture.wait(neighbour.write(&[dead_letter(0, "a", row_error("odd"))])).unwrap();
     fixture.wait(neighbour.conclude(&[(DeadLetterId(7), Conclusion::Dropped)])).unwrap();
     let before = fixture.states();
     fixture.dlq(&["erase", "--yes"]).assert_said(2, &["--key"]);

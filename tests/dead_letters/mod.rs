@@ -75,7 +75,7 @@ impl TableFixture {
 
     #[track_caller]
     fn add(&mut self, entries: &[DeadLetter]) -> Vec<bool> {
-        self.runtime.block_on(self.store.set_aside(entries)).unwrap()
+        self.runtime.block_on(self.store.write(entries)).unwrap()
     }
 
     #[track_caller]

@@ -167,14 +167,14 @@ fn inventory_counts_keys_causes_and_bytes_of_open_entries() {
     let place = |ordinal| {
         Place::of(dead_letter(ordinal, "a", Cause::Parked).identity, dead_letter(0, "a", Cause::Parked).commit_time)
     };
-    let parked = |text, count, first| Parked { key: key(text), letters: count, first: place(first), has_failed: true };
+    let parked = |text, count, first| Parked { key: key(text), entries: count, first: place(first), has_failed: true };
     assert_eq!(inventory.parked, [parked("a", 3, 0), parked("b", 2, 3)]);
     assert_eq!((inventory.roots, inventory.parked_bytes), (3, size(1, "a") + size(2, "a") + size(4, "b")));
     fixture.dlq(&["drop", "--all", "--yes"]).assert_success();
     fixture.conclude(4, Conclusion::Dropped);
     fixture.conclude(5, Conclusion::Dropped);
     let inventory = fixture.runtime.block_on(fixture.store.inventory()).unwrap();
-    assert_eq!((inventory.letters, inventory.parked, inventory.roots), (4, vec![parked("a", 3, 0)], 2));
+    assert_eq!((inventory.entries, inventory.parked, inventory.roots), (4, vec![parked("a", 3, 0)], 2));
     // Give entry 3 a lower LSN but a later time, as if it had been moved here from another cluster.
     let other =
         "UPDATE walpost.dead_letter SET commit_lsn = '0/1', commit_time = commit_time + interval '1 day' WHERE id = 3";
@@ -231,15 +231,13 @@ fn failed_replay_stores_the_new_reason_and_counts_as_failed() {
 fn batch_is_stored_atomically() {
     let mut fixture = TableFixture::new("none");
     let refused = dead_letter(u64::MAX, "a", row_error("no such ordinal"));
-    let error = fixture
-        .runtime
-        .block_on(fixture.store.set_aside(&[dead_letter(0, "a", row_error("fine")), refused]))
-        .unwrap_err();
+    let error =
+        fixture.runtime.block_on(fixture.store.write(&[dead_letter(0, "a", row_error("fine")), refused])).unwrap_err();
     assert!(error.to_string().contains("18446744073709551615"), "{error}");
     fixture.database.psql("ALTER TABLE walpost.dead_letter ADD CHECK (ordinal < 600)").unwrap();
     let many: Vec<DeadLetter> = (0..=600).map(|ordinal| dead_letter(ordinal, "a", Cause::Parked)).collect();
     assert!(
-        fixture.runtime.block_on(fixture.store.set_aside(&many)).is_err(),
+        fixture.runtime.block_on(fixture.store.write(&many)).is_err(),
         "the second statement of the transaction fails"
     );
     assert_eq!(fixture.value("SELECT count(*) FROM walpost.dead_letter"), "0");
@@ -268,8 +266,7 @@ fn reconnects_after_a_failure_and_commits_synchronously() {
         .unwrap();
     fixture.add(&[dead_letter(1, "a", row_error("second"))]);
     fixture.database.psql("ALTER TABLE walpost.dead_letter RENAME TO away").unwrap();
-    let error =
-        fixture.runtime.block_on(fixture.store.set_aside(&[dead_letter(2, "a", row_error("third"))])).unwrap_err();
+    let error = fixture.runtime.block_on(fixture.store.write(&[dead_letter(2, "a", row_error("third"))])).unwrap_err();
     assert!(matches!(error, Error::NoTable) && error.class() == Class::NeedsOperator("run: walpost init"), "{error}");
     fixture.database.psql("ALTER TABLE walpost.away RENAME TO dead_letter").unwrap();
     fixture.add(&[dead_letter(2, "a", row_error("third"))]);
@@ -281,7 +278,7 @@ fn store_works_after_a_canceled_write() {
     let mut fixture = TableFixture::new("given_up");
     let entries = [dead_letter(0, "a", row_error("first"))];
     crate::support::rig::while_locked(&fixture.database, "LOCK walpost.dead_letter IN SHARE MODE", || {
-        let write = fixture.store.set_aside(&entries);
+        let write = fixture.store.write(&entries);
         let canceled =
             fixture.runtime.block_on(async { tokio::time::timeout(Duration::from_millis(100), write).await });
         assert!(canceled.is_err(), "the lock did not block the write");
@@ -307,7 +304,7 @@ fn purges_only_expired_ended_entries() {
         .unwrap();
     // A store purges once a minute, but a new store purges immediately.
     fixture.store = store_of(&fixture.database, fixture.database.name());
-    assert_eq!(fixture.runtime.block_on(fixture.store.inventory()).unwrap().letters, 3);
+    assert_eq!(fixture.runtime.block_on(fixture.store.inventory()).unwrap().entries, 3);
     assert_eq!(fixture.states(), "2 sent, 3 replay, 4 replay, 5 replay");
     fixture.database.psql("UPDATE walpost.dead_letter SET ended_at = now() - interval '8 days' WHERE id = 2").unwrap();
     assert_eq!(fixture.next(), [3, 4, 5]);
@@ -414,7 +411,7 @@ fn inventory_marks_parked_entries_whose_blocker_was_deleted() {
     two_queues(&mut fixture);
     fixture.database.psql("DELETE FROM walpost.dead_letter WHERE id IN (1, 4); UPDATE walpost.dead_letter SET marked_at = now() WHERE id = 3").unwrap();
     assert_eq!(fixture.next(), [0; 0]);
-    assert_eq!(fixture.runtime.block_on(fixture.store.inventory()).unwrap().letters, 4);
+    assert_eq!(fixture.runtime.block_on(fixture.store.inventory()).unwrap().entries, 4);
     assert_eq!(open_entries(&fixture), "2 replay*, 3 waiting, 5 replay*, 6 waiting", "entry 3 was unmarked");
     assert_eq!(fixture.next(), [2, 5]);
 }

@@ -89,13 +89,13 @@ fn dead_letters_round_trip_and_duplicates_reuse_their_entry() {
         dead_letter(1, "a", Cause::Parked),
         dead_letter(2, "b", row_error("odd")),
     ];
-    assert_eq!(fixture.wait(store.set_aside(&entries)).unwrap(), [true, true, true]);
-    assert_eq!(fixture.wait(store.set_aside(&entries[1..])).unwrap(), [false, false]);
+    assert_eq!(fixture.wait(store.write(&entries)).unwrap(), [true, true, true]);
+    assert_eq!(fixture.wait(store.write(&entries[1..])).unwrap(), [false, false]);
     let mut again = fixture.store("orders", DAY);
     let twice = [entries[0].clone(), dead_letter(3, "c", row_error("new")), dead_letter(3, "c", row_error("new"))];
-    assert_eq!(fixture.wait(again.set_aside(&twice)).unwrap(), [false, true, false]);
+    assert_eq!(fixture.wait(again.write(&twice)).unwrap(), [false, true, false]);
     let inventory = fixture.wait(again.inventory()).unwrap();
-    assert_eq!((inventory.letters, inventory.roots, inventory.parked.len()), (4, 3, 3));
+    assert_eq!((inventory.entries, inventory.roots, inventory.parked.len()), (4, 3, 3));
     assert_eq!(fixture.wait(fixture.store("invoices", DAY).inventory()).unwrap(), Inventory::default());
 
     let mut admin =
@@ -129,8 +129,8 @@ fn dead_letters_round_trip_and_duplicates_reuse_their_entry() {
     assert_eq!(shown.cause, row_error("larger still"));
     fixture.wait(store.conclude(&[(marked[2].id, Conclusion::Sent), (marked[3].id, Conclusion::Dropped)])).unwrap();
     fixture.wait(store.conclude(&[(marked[2].id, Conclusion::Dropped)])).unwrap();
-    assert_eq!(fixture.wait(store.set_aside(&entries[2..])).unwrap(), [false], "a sent entry is not reopened");
-    assert_eq!(fixture.wait(again.inventory()).unwrap().letters, 2);
+    assert_eq!(fixture.wait(store.write(&entries[2..])).unwrap(), [false], "a sent entry is not reopened");
+    assert_eq!(fixture.wait(again.inventory()).unwrap().entries, 2);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn mark_set_during_a_replay_survives_its_failure_and_an_intervening_read() {
     let fixture = TopicFixture::new("remarked");
     let mut store = fixture.store("orders", DAY);
     let entries = [dead_letter(0, "a", row_error("too large")), dead_letter(1, "b", row_error("too large"))];
-    fixture.wait(store.set_aside(&entries)).unwrap();
+    fixture.wait(store.write(&entries)).unwrap();
     let mark = |mark: Mark, ids: &[i64]| {
         let settings = settings(shared_kafka());
         let mut admin = fixture.wait(walpost_kafka::DlqAdmin::open(&settings, "orders", &fixture.topic)).unwrap();
@@ -151,7 +151,7 @@ fn mark_set_during_a_replay_survives_its_failure_and_an_intervening_read() {
     let marked = fixture.wait(store.marked(100, false)).unwrap();
     assert_eq!(mark(Mark::Drop, &[marked[0].id.0]), 1);
     // Storing a dead letter reads the topic's new records.
-    fixture.wait(store.set_aside(&[dead_letter(2, "c", row_error("too large"))])).unwrap();
+    fixture.wait(store.write(&[dead_letter(2, "c", row_error("too large"))])).unwrap();
     let conclusions: Vec<_> =
         marked.iter().map(|marked| (marked.id, Conclusion::Returned("still".to_owned()))).collect();
     fixture.wait(store.conclude(&conclusions)).unwrap();
@@ -164,14 +164,14 @@ fn cache_is_reused_unless_the_topic_was_recreated() {
     let fixture = TopicFixture::new("remembered");
     let cache = DlqCache::new("orders");
     let next = || DlqTopic::with_cache(settings(shared_kafka()), "orders", &fixture.topic, DAY, &cache);
-    let open = |store: &mut DlqTopic| fixture.wait(store.inventory()).unwrap().letters;
+    let open = |store: &mut DlqTopic| fixture.wait(store.inventory()).unwrap().entries;
     assert_eq!(open(&mut next()), 0);
     fixture
-        .wait(next().set_aside(&[dead_letter(0, "a", row_error("odd")), dead_letter(1, "b", row_error("odd"))]))
+        .wait(next().write(&[dead_letter(0, "a", row_error("odd")), dead_letter(1, "b", row_error("odd"))]))
         .unwrap();
     assert_eq!(open(&mut next()), 2);
     // The store reads another process's writes and keeps the cached entries.
-    fixture.wait(fixture.store("orders", DAY).set_aside(&[dead_letter(2, "c", row_error("odd"))])).unwrap();
+    fixture.wait(fixture.store("orders", DAY).write(&[dead_letter(2, "c", row_error("odd"))])).unwrap();
     let mut third = next();
     assert_eq!(open(&mut third), 3);
     fixture.wait(third.conclude(&[(DeadLetterId(0), Conclusion::Dropped)])).unwrap();
@@ -182,7 +182,7 @@ fn cache_is_reused_unless_the_topic_was_recreated() {
         fixture.wait(fixture.store("any", DAY).create()).is_ok_and(|is_new| is_new)
     });
     let others: Vec<_> = (10..30).map(|ordinal| dead_letter(ordinal, "d", row_error("odd"))).collect();
-    fixture.wait(fixture.store("orders", DAY).set_aside(&others)).unwrap();
+    fixture.wait(fixture.store("orders", DAY).write(&others)).unwrap();
     assert_eq!(open(&mut next()), 20);
     // Recreate it with fewer records.
     shared_kafka().delete_topic(&fixture.topic).unwrap();
@@ -197,14 +197,14 @@ fn inventory_waits_for_an_open_transaction_that_hides_entries() {
     let fixture = TopicFixture::new("hidden");
     let id = format!("neighbour-{}", fixture.topic);
     let neighbour = OpenTransaction::begin(shared_kafka().bootstrap(), &id, &[&fixture.topic]).unwrap();
-    fixture.wait(fixture.store("orders", DAY).set_aside(&[dead_letter(0, "a", row_error("odd"))])).unwrap();
+    fixture.wait(fixture.store("orders", DAY).write(&[dead_letter(0, "a", row_error("odd"))])).unwrap();
     let timeout = std::time::Duration::from_millis(500);
     let mut store = fixture.store("orders", DAY).with_timeout(timeout);
     let error = fixture.wait(store.inventory()).unwrap_err();
     assert!(matches!(error, DlqError::Read(ReadError::Hidden { offset: 0, .. })), "{error:?}");
     assert_eq!(error.remedy(), None, "the error is retried");
     neighbour.commit().unwrap();
-    assert_eq!(fixture.wait(fixture.store("orders", DAY).inventory()).unwrap().letters, 1);
+    assert_eq!(fixture.wait(fixture.store("orders", DAY).inventory()).unwrap().entries, 1);
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn large_entry_is_split_across_records_and_reassembled() {
     large.row = row("event-1", Some(b"a"), Some(&payload));
     large.record.iter_mut().for_each(|record| record.value = Some(Bytes::from(payload.clone())));
     let entries = [dead_letter(0, "a", row_error("odd")), large, dead_letter(2, "a", Cause::Parked)];
-    assert_eq!(fixture.wait(store.set_aside(&entries)).unwrap(), [true, true, true]);
+    assert_eq!(fixture.wait(store.write(&entries)).unwrap(), [true, true, true]);
     let records = fixture.records();
     assert!(records.len() > 6, "{} records", records.len());
     assert!(records.iter().all(|record| record.value.as_ref().is_some_and(|value| value.len() <= 1_000_000)));
@@ -237,9 +237,7 @@ fn large_entry_is_split_across_records_and_reassembled() {
 fn purge_writes_tombstones_for_every_key_of_an_ended_entry() {
     let fixture = TopicFixture::new("tidied");
     let mut store = fixture.store("orders", std::time::Duration::ZERO);
-    fixture
-        .wait(store.set_aside(&[dead_letter(0, "a", row_error("odd")), dead_letter(1, "b", row_error("odd"))]))
-        .unwrap();
+    fixture.wait(store.write(&[dead_letter(0, "a", row_error("odd")), dead_letter(1, "b", row_error("odd"))])).unwrap();
     let id = DeadLetterId(0);
     fixture.wait(store.conclude(&[(id, Conclusion::Dropped)])).unwrap();
     eventually("the ended entry to be purged", || {
@@ -280,7 +278,7 @@ impl BothStores {
         let mut topic = Walpost::new(WALPOST.as_str(), &config).unwrap();
         topic.set_variable("USER", "alice");
         // Fill offset 0, because the table's ids start at 1.
-        fixture.wait(fixture.store("another", DAY).set_aside(&[dead_letter(0, "z", row_error("theirs"))])).unwrap();
+        fixture.wait(fixture.store("another", DAY).write(&[dead_letter(0, "z", row_error("theirs"))])).unwrap();
         let mut store = fixture.store(table.database.name(), DAY);
         let keyless = DeadLetter { parking_key: None, ..dead_letter(5, "", row_error("without key")) };
         let entries = [
@@ -291,7 +289,7 @@ impl BothStores {
             dead_letter(4, "b", Cause::Parked),
             keyless,
         ];
-        fixture.wait(store.set_aside(&entries)).unwrap();
+        fixture.wait(store.write(&entries)).unwrap();
         Self { table, topic, fixture, store }
     }
 
@@ -606,7 +604,7 @@ fn row_stays_pending_while_the_dlq_topic_rejects_writes() {
     rig.limit_records(1_000_000);
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
     wait_for_open(&rig, 0);
-    rig.verdict(&truth).assert_clean(Repeats::Allowed);
+    rig.fatal_error(&truth).assert_clean(Repeats::Allowed);
     stop(relay);
 }
 

@@ -119,8 +119,8 @@ fn dead_letters_events_and_checkpoint_commit_atomically() {
     let mut sink = fixture.open_sink(&fixture.settings());
     fixture.wait(sink.commit(&fixture.checkpoint(1))).unwrap();
     sink.publish(Ticket(1), &fixture.record("first")).unwrap();
-    sink.set_aside(&dead_letter(0, "a", row_error("too large"))).unwrap();
-    sink.set_aside(&dead_letter(1, "a", Cause::Parked)).unwrap();
+    sink.write_dead_letter(&dead_letter(0, "a", row_error("too large"))).unwrap();
+    sink.write_dead_letter(&dead_letter(1, "a", Cause::Parked)).unwrap();
     let mut deliveries = Vec::new();
     fixture.wait(async {
         while deliveries.is_empty() {
@@ -134,17 +134,17 @@ fn dead_letters_events_and_checkpoint_commit_atomically() {
 
     // Nothing is visible from an aborted transaction, or from one whose producer is fenced.
     sink.publish(Ticket(2), &fixture.record("lost")).unwrap();
-    sink.set_aside(&dead_letter(2, "b", row_error("lost"))).unwrap();
+    sink.write_dead_letter(&dead_letter(2, "b", row_error("lost"))).unwrap();
     fixture.wait(sink.reset()).unwrap();
     fixture.wait(sink.open()).unwrap();
-    sink.set_aside(&dead_letter(3, "b", row_error("lost"))).unwrap();
+    sink.write_dead_letter(&dead_letter(3, "b", row_error("lost"))).unwrap();
     let mut next = fixture.open_sink(&fixture.settings());
     fixture.wait(next.commit(&fixture.checkpoint(3))).unwrap();
     fixture.wait_for(&["first"], &["0 waiting", "1 waiting"], 3);
     assert!(fixture.wait(sink.commit(&fixture.checkpoint(4))).is_err());
 
     // A transaction with only dead letters.
-    next.set_aside(&dead_letter(4, "c", row_error("alone"))).unwrap();
+    next.write_dead_letter(&dead_letter(4, "c", row_error("alone"))).unwrap();
     fixture.wait(next.commit(&fixture.checkpoint(5))).unwrap();
     fixture.wait_for(&["first"], &["0 waiting", "1 waiting", "4 waiting"], 5);
     assert!(fixture.wait(next.close(Duration::from_secs(5))).is_empty());
@@ -156,8 +156,8 @@ fn replay_commits_with_its_sent_state_and_the_sink_shares_the_stores_index() {
     let settings = fixture.settings();
     let mut sink = fixture.open_sink(&settings);
     let mut store = sink.dlq_topic(&settings, DAY).unwrap();
-    sink.set_aside(&dead_letter(0, "a", row_error("too large"))).unwrap();
-    sink.set_aside(&dead_letter(1, "a", Cause::Parked)).unwrap();
+    sink.write_dead_letter(&dead_letter(0, "a", row_error("too large"))).unwrap();
+    sink.write_dead_letter(&dead_letter(1, "a", Cause::Parked)).unwrap();
     fixture.wait(sink.commit(&fixture.checkpoint(1))).unwrap();
     let unknown = sink.conclude(DeadLetterId(0), &Conclusion::Sent).unwrap_err();
     assert!(matches!(unknown, Refusal::Failed(_)), "the store has not read the entry: {unknown}");
@@ -179,9 +179,9 @@ fn replay_commits_with_its_sent_state_and_the_sink_shares_the_stores_index() {
     fixture.wait_for(&["again"], &["0 sent", "1 replay"], 2);
     // The same rows arrive again, as after a manual checkpoint rewind. That counts as an attempt for the open entry,
     // but not for the sent one.
-    assert_eq!(fixture.wait(store.inventory()).unwrap().letters, 1);
-    assert!(!sink.set_aside(&dead_letter(0, "a", row_error("too large"))).unwrap());
-    assert!(!sink.set_aside(&dead_letter(1, "a", Cause::Parked)).unwrap());
+    assert_eq!(fixture.wait(store.inventory()).unwrap().entries, 1);
+    assert!(!sink.write_dead_letter(&dead_letter(0, "a", row_error("too large"))).unwrap());
+    assert!(!sink.write_dead_letter(&dead_letter(1, "a", Cause::Parked)).unwrap());
     fixture.wait(sink.commit(&fixture.checkpoint(3))).unwrap();
     fixture.wait_for(&["again"], &["0 sent", "1 replay"], 3);
     let attempts: Vec<i32> =
@@ -199,8 +199,8 @@ fn entry_larger_than_the_producer_queue_is_written_in_parts_and_blocks_the_next(
     let payload = vec![b'x'; 6_000_000];
     let mut large = dead_letter(0, "a", row_error("too large"));
     large.row = row("event-0", Some(b"a"), Some(&payload));
-    sink.set_aside(&large).unwrap();
-    let refused = sink.set_aside(&dead_letter(1, "a", Cause::Parked)).unwrap_err();
+    sink.write_dead_letter(&large).unwrap();
+    let refused = sink.write_dead_letter(&dead_letter(1, "a", Cause::Parked)).unwrap_err();
     assert_eq!(refused, Refusal::Full);
     let mut deliveries = Vec::new();
     fixture.wait(async {
@@ -208,7 +208,7 @@ fn entry_larger_than_the_producer_queue_is_written_in_parts_and_blocks_the_next(
             let wait = tokio::time::timeout(Duration::from_millis(20), sink.next_deliveries(&mut deliveries));
             // No deliveries are reported, but polling frees space in the queue.
             assert!(wait.await.is_err());
-            match sink.set_aside(&dead_letter(1, "a", Cause::Parked)) {
+            match sink.write_dead_letter(&dead_letter(1, "a", Cause::Parked)) {
                 Ok(is_new) => break assert!(is_new),
                 Err(refusal) => assert_eq!(refusal, Refusal::Full),
             }
@@ -217,7 +217,7 @@ fn entry_larger_than_the_producer_queue_is_written_in_parts_and_blocks_the_next(
     // The commit itself must queue the remaining parts of this entry.
     let mut last = dead_letter(2, "b", row_error("too large"));
     last.row = large.row.clone();
-    sink.set_aside(&last).unwrap();
+    sink.write_dead_letter(&last).unwrap();
     fixture.wait(sink.commit(&fixture.checkpoint(1))).unwrap();
     fixture.wait_for(&[], &["0 waiting", "1 waiting", "2 waiting"], 1);
     assert!(deliveries.is_empty(), "{deliveries:?}");
@@ -233,7 +233,7 @@ fn rejected_dead_letter_fails_the_commit_with_the_cause() {
     let mut sink = fixture.open_sink(&fixture.settings());
     fixture.wait(sink.commit(&fixture.checkpoint(1))).unwrap();
     shared_kafka().configure_topic(&fixture.topic("letters"), &[("max.message.bytes", "100")]).unwrap();
-    sink.set_aside(&dead_letter(0, "a", row_error("too large"))).unwrap();
+    sink.write_dead_letter(&dead_letter(0, "a", row_error("too large"))).unwrap();
     let failure = fixture.wait(sink.commit(&fixture.checkpoint(2))).unwrap_err();
     for word in ["[dlq_write_failed]", "max.message.bytes", "walpost check"] {
         assert!(failure.reason.says(word), "{word} in {failure}");
@@ -241,7 +241,7 @@ fn rejected_dead_letter_fails_the_commit_with_the_cause() {
     fixture.wait(sink.reset()).unwrap();
     shared_kafka().configure_topic(&fixture.topic("letters"), &[("cleanup.policy", "compact")]).unwrap();
     fixture.wait(sink.open()).unwrap();
-    sink.set_aside(&dead_letter(0, "a", row_error("too large"))).unwrap();
+    sink.write_dead_letter(&dead_letter(0, "a", row_error("too large"))).unwrap();
     fixture.wait(sink.commit(&fixture.checkpoint(2))).unwrap();
     fixture.wait_for(&[], &["0 waiting"], 2);
 }

@@ -216,7 +216,7 @@ fn refuses_standby_and_resumes_after_promotion() {
     let mut truth = Truth::new();
     truth.extend(&standby.url(name), &rig.outboxes[0].truth()).unwrap();
     assert_eq!(truth.len(), 20);
-    rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
     // Simulate the promotion of another server, and a promotion before this server had received all published rows.
     for (found, code) in [("timeline = 3", 31), ("timeline = 1, position = pg_current_wal_flush_lsn()", 32)] {

@@ -59,7 +59,7 @@ fn added_partitions_are_used_once_confirmed_without_a_restart() {
     rig.confirm(&warning).assert_success();
     relay.wait_for_log("[topic_partitions_adopted] … before=3 partitions=6", LIMIT).unwrap();
     insert("after");
-    rig.verdict(&rig.stdout_truth()).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.stdout_truth()).assert_clean(Repeats::Forbidden);
     assert_eq!(relay.log().count_lines("[topic_partitions_changed]"), 1, "{}", relay.log());
     let mut consumer = rig.consumer();
     let records = consumer.read_to_end(LIMIT).unwrap();
@@ -167,7 +167,7 @@ fn each_outbox_uses_its_own_router() {
          substring(body FROM 6)::bigint AS seq FROM events"
     );
     truth.extend(&url, &events).unwrap();
-    rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn partitioned_outbox_survives_attached_detached_and_dropped_partitions() {
     let last = format!("{} WHERE aggregateid = 'b'", rig.outboxes[0].truth());
     truth.extend(&rig.database.url(), &last).unwrap();
     assert_eq!(truth.len(), 230);
-    rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
 }
 
 /// Schema changes that keep every column that the router needs.
@@ -301,7 +301,7 @@ fn payload_bytes_ignore_database_and_role_settings() {
         );
         truth.extend(&rig.database.url(), &query).unwrap();
     }
-    rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
     rig.sql(&format!("DROP OWNED BY {role}; DROP ROLE {role}"));
 }
@@ -332,7 +332,7 @@ fn null_key_stays_null_and_empty_payload_can_be_a_tombstone() {
     truth.extend(&url, &query("tombstones", tombstones, "nullif(payload, '')")).unwrap();
     assert_eq!(truth.rows().filter(|row| row.key.is_none()).count(), 30);
     assert_eq!(truth.rows().filter(|row| row.value.is_none()).count(), 10 + 20);
-    rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
 }
 
 #[test]
@@ -349,7 +349,7 @@ fn updates_deletes_and_truncates_publish_nothing() {
     rig.insert("a", 10, 10);
     truth.extend(&rig.database.url(), &rig.outboxes[0].truth()).unwrap();
     assert_eq!(truth.len(), 20);
-    rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
     relay.wait_for_log("[outbox_updated]", LIMIT).unwrap();
     assert!(relay.is_running());
 }
@@ -366,7 +366,7 @@ fn row_deleted_in_its_own_transaction_is_published() {
     let kept = rig.outboxes[0].truth().replace("public.outbox", "kept");
     let truth = Truth::read(&rig.database.url(), &kept).unwrap();
     assert_eq!(truth.len(), 20);
-    rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
     eventually("the slot to be confirmed past the rows", || {
         rig.value(
             "SELECT confirmed_flush_lsn > restart_lsn FROM pg_replication_slots WHERE database = current_database()",

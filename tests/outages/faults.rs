@@ -117,7 +117,7 @@ fn postgres_restarts_cause_no_duplicates() {
     let query = rig.outboxes[0].truth().replace(", seq FROM", commit_time);
     let truth = Truth::read(&rig.database.url(), &query).unwrap();
     assert!(truth.rows().all(|row| row.timestamp_ms.is_some()));
-    rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
@@ -302,7 +302,7 @@ fn missing_topic_is_named_and_holds_the_stream_until_created() {
     );
     let truth = Truth::read(&rig.database.url(), &query).unwrap();
     assert_eq!(truth.len(), 30);
-    rig.verdict(&truth).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&truth).assert_clean(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 

@@ -126,7 +126,7 @@ fn publishes_rows_of_a_table_dropped_before_the_query() {
     let truth = rig.outboxes[0].truth().replace("FROM public.outbox", "FROM kept");
     let truth = rig.with_partitions(Truth::read(&rig.database.url(), &truth).unwrap());
     assert_eq!(truth.len(), 100);
-    rig.verdict(&truth).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&truth).assert_clean(Repeats::Forbidden);
 }
 
 #[test]
@@ -341,7 +341,7 @@ fn check_init_and_run_warn_about_inheriting_tables() {
     let truth = rig.outboxes[0].truth().replace("FROM public.outbox", "FROM ONLY public.outbox");
     let truth = rig.with_partitions(Truth::read(&rig.database.url(), &truth).unwrap());
     assert_eq!(truth.len(), 1);
-    rig.verdict(&truth).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&truth).assert_clean(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
     // No warning is needed for partitions, which are published under their root, or for a child that is an outbox.
     rig.sql(

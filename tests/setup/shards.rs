@@ -47,7 +47,7 @@ fn two_shards_publish_every_row_once_when_one_starts_late() {
     }
     let shard_rows = Truth::read(&rig.database.url(), &format!("{} WHERE {second}", rig.outboxes[0].truth())).unwrap();
     assert!((1..100).contains(&shard_rows.rows().count()), "each shard has some of the keys");
-    rig.verdict(&rig.with_partitions(shard_rows)).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.with_partitions(shard_rows)).assert_clean(Repeats::Forbidden);
 
     let running = rig.workload().pause(Duration::from_millis(5)).start();
     running.wait_for_more_rows(500, LIMIT).unwrap();

@@ -1,11 +1,11 @@
 //! Opens a polled table through the adapter, without a relay.
 
 use walpost_core::router::outbox::Outbox;
-use walpost_core::router::{Options as RouterOptions, Router};
+use walpost_core::router::{Mapping, Router};
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::admin::inspect::{OutboxSubject, inspect_table};
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::poll::{Options, PolledTable};
+use walpost_postgres::poll::{Mapping, PolledTable};
 
 use crate::support::polling::Polling;
 use crate::support::rig::LIMIT;
@@ -16,6 +16,6 @@ pub(crate) async fn open_table(rig: &Polling) -> (Session, PolledTable) {
     let name = walpost::config::parse_table("outbox").unwrap();
     let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
     let shape = inspect_table(&session, &subject).await.unwrap().found.unwrap();
-    let outbox = Outbox { table: name, router: Router::new(RouterOptions::default()).unwrap() };
-    (session, PolledTable::new(outbox, Options::default(), shape, None))
+    let outbox = Outbox { table: name, router: Router::new(Mapping::default()).unwrap() };
+    (session, PolledTable::new(outbox, Mapping::default(), shape, None))
 }

@@ -467,7 +467,7 @@ impl Rig {
     }
 
     /// Waits for all expected records, reads the topics to the end, and compares the two.
-    pub(crate) fn verdict(&self, truth: &Truth) -> Verdict {
+    pub(crate) fn fatal_error(&self, truth: &Truth) -> Verdict {
         let mut consumer = self.consumer();
         let ids = truth.rows().map(|row| row.id.clone()).collect();
         // Ignore a timeout, because the checker reports missing records in more detail.
@@ -482,7 +482,7 @@ impl Rig {
         self.insert("found", 0, 10);
         let accepted = format!("{} WHERE aggregateid <> 'lost'", self.outboxes[0].truth());
         let truth = self.with_partitions(Truth::read(&self.database.url(), &accepted).unwrap());
-        self.verdict(&truth).assert_clean(Repeats::Forbidden);
+        self.fatal_error(&truth).assert_clean(Repeats::Forbidden);
         relay.stop(LIMIT).unwrap().assert_success();
     }
 
@@ -491,7 +491,7 @@ impl Rig {
     pub(crate) fn assert_delivered(&self, repeats: Repeats) -> Verdict {
         let truth = self.truth();
         assert!(!truth.is_empty(), "nothing was committed, so nothing was tested");
-        let verdict = self.verdict(&truth);
+        let verdict = self.fatal_error(&truth);
         verdict.assert_clean(repeats);
         verdict
     }

@@ -46,7 +46,7 @@ pub(crate) fn assert_complete_on(rig: &Rig, relay: Relay, standby: &Postgres) {
     standby.psql(&name, insert).unwrap();
     let mut truth = Truth::new();
     truth.extend(&standby.url(&name), &rig.outboxes[0].truth()).unwrap();
-    rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Allowed);
+    rig.fatal_error(&rig.with_partitions(truth)).assert_clean(Repeats::Allowed);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 

@@ -29,6 +29,6 @@ fn documented_upgrade_steps_cause_no_loss_or_duplicates() {
     new.psql(&name, insert).unwrap();
     let truth = Truth::read(&new.url(&name), &rig.outboxes[0].truth()).unwrap();
     assert_eq!(truth.rows().count(), 11);
-    rig.verdict(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.with_partitions(truth)).assert_clean(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
 }

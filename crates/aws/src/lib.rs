@@ -1,8 +1,5 @@
-//! Unstable: only walpost's own crates may use this one, and any release can change it.
-//!
 //! Sends each record to an Amazon SQS queue or an SNS topic, with its key as the message group.
 
-#[doc(hidden)]
 pub mod rds;
 #[cfg(feature = "transport")]
 mod transport;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The table of all error and log codes. It yields the constants, `docs/codes.md` and the advice on the status page.
 
 use std::fmt;

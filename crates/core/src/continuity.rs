@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Decides whether a relay's stream had a break, and whether that break is closed.
 //!
 //! The stream gives no sign when it omits a table's rows, so walpost compares the catalog with what it has stored.

@@ -44,14 +44,12 @@
 //! If the checkpoint moves back, a row whose ended dead letter is still stored does not go to the DLQ again. If that
 //! row is still bad, later rows with its key may be parked briefly; they replay automatically.
 
-#[doc(hidden)]
 pub mod attempts;
 pub(crate) mod bisection;
 pub mod breaker;
 pub(crate) mod dispatcher;
 pub(crate) mod dlq_tracker;
 pub mod ledger;
-#[doc(hidden)]
 pub mod resender;
 pub mod throttle;
 pub(crate) mod transaction;

@@ -4,8 +4,5 @@ pub mod code;
 pub mod failure;
 pub mod finding;
 pub mod label;
-#[doc(hidden)]
 pub mod route_error;
 pub mod row_error;
-#[doc(hidden)]
-pub mod text_finding;

@@ -12,12 +12,9 @@
 //! The session decides which rows to dead-letter, and a [`DeadLetters`](crate::port::DeadLetters) store keeps them.
 
 pub mod admin;
-#[doc(hidden)]
 pub mod counts;
-#[doc(hidden)]
 pub mod deferral;
 mod matching;
-#[doc(hidden)]
 pub mod probes;
 pub(crate) mod reference;
 mod wal_row;
@@ -192,8 +189,7 @@ pub struct Row {
 }
 
 impl Row {
-    /// Unstable. Returns the relation's OID.
-    #[doc(hidden)]
+    /// Returns the relation's OID.
     #[must_use]
     pub fn relation_id(&self) -> u32 {
         relation_id(&self.relation)
@@ -276,7 +272,7 @@ pub struct Parked {
     /// The key.
     pub key: ParkingKey,
     /// The number of its open dead letters.
-    pub letters: u64,
+    pub entries: u64,
     /// The [earliest](Place::earlier) place of those dead letters. A duplicate row from before it is not parked.
     pub first: Place,
     /// Whether they may need an operator. Otherwise they are deferred or parked, and leave the DLQ by themselves.
@@ -287,7 +283,7 @@ pub struct Parked {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Inventory {
     /// The number of open dead letters.
-    pub letters: u64,
+    pub entries: u64,
     /// Every key with open dead letters.
     pub parked: Vec<Parked>,
     /// The number of open root dead letters.
@@ -296,8 +292,7 @@ pub struct Inventory {
     pub parked_bytes: u64,
 }
 
-/// Unstable. Table names by the OID of their relation.
-#[doc(hidden)]
+/// Table names by the OID of their relation.
 pub type TableNames = BTreeMap<u32, BTreeSet<TableName>>;
 
 /// Returns the OID, which is the first field of a `Relation` message.

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Decides whether and how a fill recovers a gap.
 //!
 //! The preview, the fill by hand and the automatic fill call [`plan()`] with the facts that they have read. The

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The rules of `[guard]`: when a backlog will reach its maximum, and when to drop the slot.
 
 use std::collections::VecDeque;

@@ -16,36 +16,25 @@
 //!
 //! In poll mode, [`poll::Poller`] takes the place of the session, and the router gets its rows from the table.
 
-#[doc(hidden)]
 pub mod codes;
-mod compat;
 pub mod connect;
-#[doc(hidden)]
 pub mod continuity;
 pub mod delivery;
 pub mod diagnostics;
 pub mod dlq;
-#[doc(hidden)]
 pub mod fill;
-#[doc(hidden)]
 pub mod guard;
-#[doc(hidden)]
 pub mod matching;
 pub mod poll;
 pub mod port;
 pub mod position;
-#[doc(hidden)]
 pub mod problem;
 pub mod protocol;
 pub mod record;
 pub mod router;
-#[doc(hidden)]
 pub mod rows;
 pub mod table;
 pub mod time;
 pub mod trace;
 pub mod util;
 pub mod wal;
-
-#[doc(hidden)]
-pub use compat::*;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Pairs the rows and the records that share an event ID, for `walpost reconcile`.
 
 /// The result for one row or one record.

@@ -25,7 +25,6 @@ mod publisher;
 #[cfg(test)]
 mod simulation;
 mod slow_keys;
-#[doc(hidden)]
 pub mod work_time;
 
 use std::sync::Arc;
@@ -46,7 +45,6 @@ pub const BUCKETS: u8 = 16;
 
 /// The settings of a [`Poller`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Settings {
     /// Whether the instance leases buckets, which keeps each key in order. Otherwise it claims rows.
     pub is_ordered: bool,
@@ -73,11 +71,9 @@ pub struct Settings {
     pub retry_initial: Duration,
     /// The longest delay of a backoff.
     pub retry_ceiling: Duration,
-    /// Unstable. The most rows of one topic that become dead. Further rows that fail are retried.
-    #[doc(hidden)]
+    /// The most rows of one topic that become dead. Further rows that fail are retried.
     pub flood_limit: u64,
-    /// Unstable. Whether the sink isolates keys, so that a failure need not stop the other keys.
-    #[doc(hidden)]
+    /// Whether the sink isolates keys, so that a failure need not stop the other keys.
     pub isolates_keys: bool,
 }
 
@@ -104,7 +100,6 @@ impl Default for Settings {
 
 /// Work for the database. At most one lease request, one read, and one write or sweep are outstanding at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Request {
     /// Give up these buckets, renew the other leases, and take free ones up to the instance's share. Answer with
     /// [`Poller::leased`].
@@ -115,15 +110,13 @@ pub enum Request {
     Write(Vec<Outcomes>),
     /// Release parked rows that nothing blocks any more. Answer with [`Poller::swept`].
     Sweep,
-    /// Unstable. Like `Lease` without buckets to give up, but renew only the leases that have reached this age. An idle
+    /// Like `Lease` without buckets to give up, but renew only the leases that have reached this age. An idle
     /// instance still notices the others as often, and leaves fewer dead row versions.
-    #[doc(hidden)]
     IdleLease(Duration),
 }
 
 /// A request for the first rows of some buckets that are due.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Read {
     /// The buckets.
     pub buckets: Vec<u8>,
@@ -131,27 +124,23 @@ pub struct Read {
     pub tokens: Vec<i64>,
     /// The limits for each bucket. The row that crosses the byte limit is the last one.
     pub limit: Window,
-    /// Unstable. The keys whose rows the read leaves out.
-    #[doc(hidden)]
+    /// The keys whose rows the read leaves out.
     pub skipped_keys: Vec<i64>,
 }
 
 /// The result of [`Request::Lease`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Grant {
     /// Each bucket that the instance holds, with its fencing token.
     pub leases: Vec<(u8, i64)>,
     /// The number of buckets that the instance should hold.
     pub share: usize,
-    /// Unstable. The time since the oldest of those leases was taken or renewed.
-    #[doc(hidden)]
+    /// The time since the oldest of those leases was taken or renewed.
     pub age: Duration,
 }
 
 /// The rows that a read took from one bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Rows {
     /// The bucket.
     pub bucket: u8,
@@ -175,7 +164,6 @@ impl Rows {
 
 /// A row that is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Row {
     /// Its ID.
     pub id: i64,
@@ -189,11 +177,9 @@ pub struct Row {
     pub is_scheduled: bool,
     /// The label from its columns, if it could not be routed.
     pub label: Option<Box<EventLabel>>,
-    /// Unstable. Distinguishes the row, as it was read, from any other that has or will have its ID.
-    #[doc(hidden)]
+    /// Distinguishes the row, as it was read, from any other that has or will have its ID.
     pub version: Option<i64>,
-    /// Unstable. The value that selects its topic, if it could not be routed.
-    #[doc(hidden)]
+    /// The value that selects its topic, if it could not be routed.
     pub route: Option<Arc<str>>,
 }
 
@@ -214,7 +200,6 @@ impl Row {
 
 /// What happened to the rows of one read of a bucket. Rows that are not listed stay unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Outcomes {
     /// The bucket.
     pub bucket: u8,
@@ -226,11 +211,9 @@ pub struct Outcomes {
     pub parked: Vec<i64>,
     /// The rows that failed.
     pub failed: Vec<Failed>,
-    /// Unstable. The version of each row in `sent`.
-    #[doc(hidden)]
+    /// The version of each row in `sent`.
     pub sent_versions: Vec<Option<i64>>,
-    /// Unstable. The version of each row in `parked`.
-    #[doc(hidden)]
+    /// The version of each row in `parked`.
     pub parked_versions: Vec<Option<i64>>,
 }
 
@@ -242,7 +225,6 @@ impl Outcomes {
 
 /// A failed attempt to publish a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Failed {
     /// The row's ID.
     pub id: i64,
@@ -254,7 +236,6 @@ pub struct Failed {
     pub retry_after: Option<Duration>,
     /// The values that identify its event.
     pub label: EventLabel,
-    /// Unstable. The row's version.
-    #[doc(hidden)]
+    /// The row's version.
     pub version: Option<i64>,
 }

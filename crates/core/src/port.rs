@@ -140,7 +140,7 @@ pub trait Sink {
     ///
     /// A sink may hold accepted records back until the caller waits here.
     ///
-    /// May return without a report, to make the caller check [`verdict`](Self::verdict) and [`window`](Self::window).
+    /// May return without a report, to make the caller check [`verdict`](Self::fatal_error) and [`window`](Self::window).
     fn next_deliveries(&mut self, into: &mut Vec<Delivery>) -> impl Future<Output = ()>;
 
     /// Returns how many pending records the sink needs to run at full speed. The caller reads no further ahead than
@@ -153,16 +153,15 @@ pub trait Sink {
     /// fill a batch should stop waiting.
     fn hurry(&mut self) {}
 
-    /// Unstable. Signals that the caller only waits for the pending records before it stops. More connections would come
+    /// Signals that the caller only waits for the pending records before it stops. More connections would come
     /// too late to be of use.
-    #[doc(hidden)]
     fn begin_drain(&mut self) {}
 
     /// Returns a fatal error that prevents the sink from ever delivering any record, such as a wrong password.
     ///
     /// This lets a sink report such an error before the first record is published. The caller checks it each time
     /// `next_deliveries` returns, and stops the session if there is one.
-    fn verdict(&self) -> Option<Failure> {
+    fn fatal_error(&self) -> Option<Failure> {
         None
     }
 
@@ -171,7 +170,7 @@ pub trait Sink {
     ///
     /// A sink may find out by probing the broker periodically while the caller awaits
     /// [`next_deliveries`](Self::next_deliveries).
-    fn away(&self) -> Option<&str> {
+    fn outage(&self) -> Option<&str> {
         None
     }
 
@@ -210,26 +209,23 @@ pub trait TransactionalSink: Sink {
     /// the stored checkpoint and publishes from there.
     fn commit(&mut self, checkpoint: &Checkpoint) -> impl Future<Output = Result<(), Failure>>;
 
-    /// Unstable. Returns whether the last commit succeeded, but left the sink closed. The caller then ends the session.
-    #[doc(hidden)]
-    fn needs_reopening(&self) -> bool {
-        false
-    }
+    /// Returns whether the last commit succeeded, but left the sink closed. The caller then ends the session.
+    fn needs_reopening(&self) -> bool;
 
     /// Adds a dead letter to the open transaction. It becomes visible together with the transaction's records and
-    /// checkpoint, or not at all. Returns whether it is new, as [`DeadLetters::set_aside`] does.
+    /// checkpoint, or not at all. Returns whether it is new, as [`DeadLetters::write`] does.
     ///
     /// An accepted dead letter gets no delivery report. If it cannot be written, [`commit`](Self::commit) must fail.
     ///
     /// # Errors
     /// Returns [`Refusal::Full`] to apply backpressure. After [`Refusal::Failed`], the transaction can only be aborted.
-    fn set_aside(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal>;
+    fn write_dead_letter(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal>;
 
     /// Adds the outcome of a replay or drop to the open transaction, under the same rules as
-    /// [`set_aside`](Self::set_aside).
+    /// [`set_aside`](Self::write_dead_letter).
     ///
     /// # Errors
-    /// The same as for [`set_aside`](Self::set_aside).
+    /// The same as for [`set_aside`](Self::write_dead_letter).
     fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal>;
 }
 
@@ -291,11 +287,8 @@ pub trait DeadLetters {
     /// Fails if the store cannot be read.
     fn inventory(&mut self) -> impl Future<Output = Result<Inventory, Self::Error>>;
 
-    /// Unstable. Returns whether none of these keys is parked, if that is cheaper to find out than an inventory.
-    #[doc(hidden)]
-    fn are_unparked(&mut self, _keys: &[ParkingKey]) -> impl Future<Output = Result<bool, Self::Error>> {
-        std::future::ready(Ok(false))
-    }
+    /// Returns whether none of these keys is parked, if that is cheaper to find out than an inventory.
+    fn are_unparked(&mut self, keys: &[ParkingKey]) -> impl Future<Output = Result<bool, Self::Error>>;
 
     /// Writes dead letters durably and in the given order. Returns for each whether it is new, so that the caller
     /// counts nothing twice.
@@ -307,7 +300,7 @@ pub trait DeadLetters {
     /// # Errors
     /// Fails if the write failed or its outcome is unknown. The write need not be atomic, so some dead letters may have
     /// been stored. All the rows stay pending, and the caller writes them again.
-    fn set_aside(&mut self, dead_letters: &[DeadLetter]) -> impl Future<Output = Result<Vec<bool>, Self::Error>>;
+    fn write(&mut self, dead_letters: &[DeadLetter]) -> impl Future<Output = Result<Vec<bool>, Self::Error>>;
 
     /// Returns up to `limit` marked dead letters in ID order, including parked ones that count as marked. A store may
     /// return fewer, for example to limit their size, so only an empty result means that none is ready.
@@ -350,9 +343,6 @@ pub trait Describe {
     /// silent.
     fn describe(&mut self, relation: u32) -> impl Future<Output = Result<Description, Self::Error>>;
 
-    /// Unstable. Looks up a table's current name, under the same rules as [`describe`](Self::describe).
-    #[doc(hidden)]
-    fn look_up_name(&mut self, _request: &NameRequest) -> impl Future<Output = Result<NameLookup, Self::Error>> {
-        std::future::ready(Ok(NameLookup::default()))
-    }
+    /// Looks up a table's current name, under the same rules as [`describe`](Self::describe).
+    fn look_up_name(&mut self, request: &NameRequest) -> impl Future<Output = Result<NameLookup, Self::Error>>;
 }

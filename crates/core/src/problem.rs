@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Errors, findings and hints whose parts stay separate until they are printed.
 
 pub mod finding;
@@ -15,7 +13,7 @@ use crate::codes::Code;
 
 /// What failed, why, and what to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Diagnostic {
+pub struct Problem {
     /// The stable code.
     pub code: Code,
     /// What failed.
@@ -26,7 +24,7 @@ pub struct Diagnostic {
     pub hint: Hint,
 }
 
-impl Diagnostic {
+impl Problem {
     /// Creates a diagnostic without a cause or a hint.
     pub fn new(code: Code, what: impl Into<String>) -> Self {
         Self { code, what: what.into(), cause: None, hint: Hint::default() }
@@ -63,10 +61,10 @@ impl Diagnostic {
 }
 
 /// Writes one line, `[code] what: cause; hint`.
-impl fmt::Display for Diagnostic {
+impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.code, self.without_code())
     }
 }
 
-impl std::error::Error for Diagnostic {}
+impl std::error::Error for Problem {}

@@ -12,7 +12,6 @@
 //! topics are shared. A column that needs conversion costs more, because it is parsed into a [Connect
 //! value](crate::connect) and then serialized by a [converter](crate::connect::convert).
 
-#[doc(hidden)]
 pub mod adoption;
 mod binding;
 mod body;
@@ -21,25 +20,20 @@ mod column;
 mod connector;
 mod converted;
 pub mod event;
-mod extensions;
 mod extraction;
-#[doc(hidden)]
 pub mod filter;
 mod headers;
-#[doc(hidden)]
 pub mod json_field;
+mod mapping;
 mod options;
+mod order;
 pub mod outbox;
-#[doc(hidden)]
 pub mod own_headers;
 mod placement;
 pub(crate) mod row_fields;
 mod schedule;
-#[doc(hidden)]
 pub mod shape;
-#[doc(hidden)]
 pub mod time_zone;
-#[doc(hidden)]
 pub mod topic;
 pub mod transform;
 
@@ -52,15 +46,14 @@ use self::binding::{BodySource, Placed, Route, Slot};
 use self::body::EnvelopeParts;
 use self::column::Column;
 pub use self::connector::Connector;
-pub use self::extensions::{Extensions, Input};
 use self::json_field::Source;
-pub use self::options::{
-    EmptyArrayBehavior, FieldNameAdjustment, FormerName, InvalidOperation, Missing, NullBehavior, Options,
-};
+pub use self::mapping::{Input, InvalidOperation, Mapping, Missing};
+pub use self::options::{EmptyArrayBehavior, FieldNameAdjustment, FormerName, NullBehavior};
+pub use self::order::OrderScope;
 pub use self::placement::{Placement, Target};
 use self::time_zone::TimeZone;
-use self::topic::{Rename, RouteMapping, Routes, uses_schema};
-use self::transform::SharedTransform;
+use self::topic::{Routes, uses_schema};
+use self::transform::Transform;
 use crate::connect::Value;
 use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
@@ -73,21 +66,13 @@ use crate::table::description::Description;
 use crate::trace;
 use crate::util::options::OptionError;
 
-/// The result of routing a row.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Routed {
-    /// A record to publish.
-    Record(Record),
-}
-
 /// The router of one outbox.
 #[derive(Debug, Clone)]
 pub struct Router {
-    options: Options,
+    mapping: Mapping,
     connector: Connector,
-    extensions: Extensions,
     routes: Arc<Routes>,
-    transform: Option<SharedTransform>,
+    transform: Option<Arc<dyn Transform>>,
 }
 
 impl Router {
@@ -95,22 +80,20 @@ impl Router {
     ///
     /// # Errors
     /// Returns all invalid options at once.
-    pub fn new(options: Options) -> Result<Self, Vec<OptionError>> {
-        Self::of_connector(options, Connector::default())
+    pub fn new(mapping: Mapping) -> Result<Self, Vec<OptionError>> {
+        Self::of_connector(mapping, Connector::default())
     }
 
     /// Creates a router that uses the converters and names of `connector`.
     ///
     /// # Errors
     /// Returns all invalid options at once.
-    pub fn of_connector(options: Options, connector: Connector) -> Result<Self, Vec<OptionError>> {
-        let mut errors = empty_column_errors(&options);
-        errors.extend(envelope_errors(&options, &connector));
-        match Routes::new(&options, None, RouteMapping::default()) {
+    pub fn of_connector(mapping: Mapping, connector: Connector) -> Result<Self, Vec<OptionError>> {
+        let mut errors = empty_column_errors(&mapping);
+        errors.extend(envelope_errors(&mapping, &connector));
+        match Routes::new(&mapping) {
             Ok(routes) if errors.is_empty() => {
-                let extensions = Extensions::default();
-                let routes = Arc::new(routes);
-                Ok(Self { options, connector, extensions, routes, transform: None })
+                Ok(Self { mapping, connector, routes: Arc::new(routes), transform: None })
             }
             Ok(_) => Err(errors),
             Err(error) => {
@@ -120,30 +103,17 @@ impl Router {
         }
     }
 
-    /// Replaces the router's extensions.
-    ///
-    /// # Errors
-    /// The `regex` or the `replacement` of the regex router is invalid.
-    pub fn with_extensions(mut self, extensions: Extensions) -> Result<Self, OptionError> {
-        let mapping = &extensions.route_mapping;
-        if extensions.regex_router != self.extensions.regex_router || *mapping != self.extensions.route_mapping {
-            let rename = extensions.regex_router.as_ref().map(|(regex, replacement)| Rename::new(regex, replacement));
-            let routes = Routes::new(&self.options, rename.transpose()?.map(Arc::new), mapping.clone());
-            self.routes = Arc::new(routes.map_err(|error| OptionError::new("replacement", error.reason))?);
-        }
-        Ok(Self { extensions, ..self })
-    }
-
-    /// Unstable. Adds a filter.
-    #[doc(hidden)]
-    pub fn add_filter(&mut self, filter: filter::Filter) {
-        self.extensions.filters.push(filter);
-    }
-
-    /// Returns the router's extensions.
+    /// Returns this router for one table that its pattern matches.
     #[must_use]
-    pub fn extensions(&self) -> &Extensions {
-        &self.extensions
+    pub fn for_one_table(&self) -> Self {
+        let mut router = self.clone();
+        router.mapping.input = Input::Table;
+        router
+    }
+
+    /// Adds a filter.
+    pub fn add_filter(&mut self, filter: filter::Filter) {
+        self.mapping.filters.push(filter);
     }
 
     /// Returns the connector settings that the router uses.
@@ -158,19 +128,19 @@ impl Router {
         self.routes.warning()
     }
 
-    /// Returns the router's options.
+    /// Returns how rows become records.
     #[must_use]
-    pub fn options(&self) -> &Options {
-        &self.options
+    pub fn mapping(&self) -> &Mapping {
+        &self.mapping
     }
 
     /// Returns the columns that the table must have, without duplicates, in the order in which the router checks them.
     #[must_use]
     pub fn required_columns(&self) -> Vec<&str> {
         let mut names = self.required_names();
-        names.extend(self.extensions.shape.names());
+        names.extend(self.mapping.shape.names());
         let mut columns: Vec<&str> = names.into_iter().filter_map(|name| self.source(name).column()).collect();
-        columns.extend(self.extensions.json_fields.iter().map(|field| field.column.as_str()));
+        columns.extend(self.mapping.json_fields.iter().map(|field| field.column.as_str()));
         let mut seen = std::collections::BTreeSet::new();
         columns.retain(|column| seen.insert(*column));
         columns
@@ -178,24 +148,24 @@ impl Router {
 
     /// Returns the columns and JSON fields that a row must have, apart from those of the shape.
     fn required_names(&self) -> Vec<&str> {
-        let options = &self.options;
-        let is_required = options.table_field_additional_missing == Missing::Error;
-        let additional = options.table_fields_additional_placement.iter().filter(|_| is_required);
-        let mut columns = vec![options.table_field_event_payload.as_str()];
-        columns.extend(options.table_field_event_timestamp.as_deref());
-        columns.push(&options.table_field_event_id);
+        let mapping = &self.mapping;
+        let is_required = mapping.on_missing_placement == Missing::Error;
+        let additional = mapping.placements.iter().filter(|_| is_required);
+        let mut columns = vec![mapping.payload_column.as_str()];
+        columns.extend(mapping.timestamp_column.as_deref());
+        columns.push(&mapping.id_column);
         columns.extend(additional.map(|placement| placement.column.as_str()));
-        columns.extend(self.extensions.headers_column.as_deref());
-        columns.extend(self.extensions.trace_column.as_deref());
-        columns.push(&options.table_field_event_key);
+        columns.extend(self.mapping.headers_column.as_deref());
+        columns.extend(self.mapping.trace_column.as_deref());
+        columns.push(&mapping.key_column);
         if self.routes.only_topic().is_none() {
-            columns.push(&options.route_by_field);
+            columns.push(&mapping.route_column);
         }
-        if self.extensions.has_type_header {
-            columns.push(&self.extensions.type_column);
+        if self.mapping.has_type_header {
+            columns.push(&self.mapping.type_column);
         }
         columns.extend(self.transform_columns(true));
-        columns.extend(self.extensions.filters.iter().map(|filter| filter.name.as_str()));
+        columns.extend(self.mapping.filters.iter().map(|filter| filter.name.as_str()));
         columns
     }
 
@@ -205,90 +175,34 @@ impl Router {
     }
 
     fn optional_names(&self) -> impl Iterator<Item = &str> {
-        let placed = self.options.table_fields_additional_placement.iter().map(|placement| placement.column.as_str());
-        let version = self.options.table_field_event_schema_version.as_deref();
-        let names = placed.chain(version).chain(self.extensions.due_column.as_deref());
+        let placed = self.mapping.placements.iter().map(|placement| placement.column.as_str());
+        let version = self.mapping.schema_version_column.as_deref();
+        let names = placed.chain(version).chain(self.mapping.due_column.as_deref());
         names.chain(self.transform_columns(false))
     }
 
     /// Returns the topic if the options send every row to the same one.
     #[must_use]
     pub fn only_topic(&self) -> Option<&str> {
-        if uses_schema(&self.options) {
+        if uses_schema(&self.mapping) {
             return None;
         }
         self.routes.only_topic().map(|topic| &**topic)
     }
 
-    /// Unstable. Returns the topics that the configuration names in full.
-    #[doc(hidden)]
+    /// Returns the topics that the configuration names in full.
     pub fn named_topics(&self) -> impl Iterator<Item = &str> {
-        let listed = self.extensions.route_mapping.topics.values().map(String::as_str);
+        let listed = self.mapping.route_mapping.topics.values().map(String::as_str);
         self.only_topic().into_iter().chain(listed)
     }
 
-    /// Returns whether a key is parked in all topics. A route that is not listed yet may later get any topic.
-    fn parks_whole_keys(&self) -> bool {
-        self.extensions.orders_across_topics
-            || self.extensions.route_mapping.rejects_unlisted
-            || self.routes.only_topic().is_some()
-    }
-
-    /// Unstable. Returns whether rows of one key with different routes never need to keep their order.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_independent_routes(&self) -> bool {
-        self.routes.has_distinct_topics() && !self.extensions.orders_across_topics
-    }
-
-    /// Unstable. Returns whether rows of one key with these routes keep their order.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn keeps_order(&self, one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
-        if one == other || self.parks_whole_keys() {
-            return true;
-        }
-        let topic = |route: Option<&[u8]>| self.routes.topic(route?, &mut topic::TopicCache::default()).ok();
-        !self.has_independent_routes() && topic(one).is_some_and(|one| topic(other) == Some(one))
-    }
-
-    /// Returns whether a route is NULL or makes no legal topic. A correction can give its row any topic.
-    #[must_use]
-    pub fn is_unroutable(&self, route: Option<&[u8]>) -> bool {
-        match route {
-            Some(route) => self.routes.topic(route, &mut topic::TopicCache::default()).is_err(),
-            None => self.routes.only_topic().is_none(),
-        }
-    }
-
-    /// Unstable. Returns whether a row of this topic is parked together with the rows of this route.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn parks_together(&self, topic: &str, route: &str) -> bool {
-        let own = self.routes.topic(route.as_bytes(), &mut topic::TopicCache::default());
-        self.parks_whole_keys() || uses_schema(&self.options) || own.ok().is_none_or(|own| *own == *topic)
-    }
-
-    /// Returns the topic of the rows that are parked with this route, or `None` if it is unknown or they can have several.
-    pub(crate) fn parked_topic(&self, route: Option<&[u8]>) -> Option<Arc<str>> {
-        if uses_schema(&self.options) {
-            return None;
-        }
-        match self.routes.only_topic() {
-            Some(topic) => Some(Arc::clone(topic)),
-            None if self.parks_whole_keys() => None,
-            None => self.routes.topic(route?, &mut topic::TopicCache::default()).ok(),
-        }
-    }
-
-    /// Unstable. Returns the text with which all topics start, which may be empty.
-    #[doc(hidden)]
+    /// Returns the text with which all topics start, which may be empty.
     #[must_use]
     pub fn topic_prefix(&self) -> &str {
         if !self.routes.has_distinct_topics() {
             return "";
         }
-        let replacement = &self.options.route_topic_replacement;
+        let replacement = &self.mapping.topic_replacement;
         replacement.split(['$', '\\']).next().unwrap_or_default()
     }
 
@@ -296,13 +210,13 @@ impl Router {
     #[must_use]
     pub fn wraps_json(&self) -> bool {
         let converter = &self.connector.value;
-        converter.writes_schemas() || (converter.writes_json() && self.options.expansion().is_none())
+        converter.writes_schemas() || (converter.writes_json() && self.mapping.expansion().is_none())
     }
 
     /// Returns how the session must react to an UPDATE of an outbox row. DELETE and TRUNCATE are always ignored.
     #[must_use]
     pub fn on_update(&self) -> InvalidOperation {
-        self.options.table_op_invalid_behavior
+        self.mapping.on_update
     }
 
     /// Resolves the configured column names against a relation.
@@ -321,10 +235,10 @@ impl Router {
     pub fn dead_letter_fields(&self, table: TableName, relation: &Relation<'_>) -> RowLayout {
         let position = |name: &str| relation.columns.iter().position(|column| column.name == name);
         let index_of = |name: &str| position(self.source(name).column()?);
-        let id_name = &self.options.table_field_event_id;
+        let id_name = &self.mapping.id_column;
         let id = index_of(id_name);
         let mut stored = relation.clone();
-        if self.extensions.requires_reference {
+        if self.mapping.requires_reference {
             // A document that contains the ID may contain personal data too.
             let is_own_column = matches!(self.source(id_name), Source::Column(_));
             reference::ensure_key(&mut stored, if is_own_column { id } else { None });
@@ -335,8 +249,8 @@ impl Router {
             table,
             relation: encoded.freeze(),
             id,
-            route: index_of(&self.options.route_by_field),
-            key: index_of(&self.options.table_field_event_key),
+            route: index_of(&self.mapping.route_column),
+            key: index_of(&self.mapping.key_column),
         }
     }
 
@@ -344,17 +258,9 @@ impl Router {
     /// relation.
     ///
     /// # Errors
-    /// The row cannot be published because a column is missing or a value is unusable. With a transform, the error can
-    /// also be [pending](RowError::pending).
+    /// A column is missing, a value is unusable, a filter excludes the row, or its schema is not available yet.
     #[inline]
-    pub fn route(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RowError> {
-        self.try_route(binding, event).map_err(RouteError::into_released)
-    }
-
-    /// Unstable. Like [`route`](Self::route), with a typed error.
-    #[doc(hidden)]
-    #[inline]
-    pub fn try_route(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RouteError> {
+    pub fn route(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Record, RouteError> {
         match &binding.extractions {
             None => self.route_complete(binding, event),
             Some(extractions) => self.route_extended(&Arc::clone(extractions), binding, event),
@@ -363,18 +269,18 @@ impl Router {
 
     /// Routes a row that has a value for each column of the binding, including the appended ones.
     #[inline]
-    fn route_complete(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RouteError> {
+    fn route_complete(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Record, RouteError> {
         if !binding.filters.is_empty() {
             filter::apply(&binding.filters, event)?;
         }
         let mut routed = match &self.transform {
             None => Self::record(binding, event),
-            Some(transform) => self.route_transformed(&*transform.0, binding, event),
+            Some(transform) => self.route_transformed(&**transform, binding, event),
         };
         // The header `id` would not do, because a converter or a redaction rule can give two events the same one.
         if let Some((table, index)) = &binding.unique_id
             && let Some(Cell::Text(id @ [_, ..])) = event.cells.get(*index)
-            && let Ok(Routed::Record(record)) = &mut routed
+            && let Ok(record) = &mut routed
         {
             let name = format!("{}{table} {}", own_headers::UNIQUE_ID, id.escape_ascii());
             record.headers.push(Header { name: name.into(), value: None });
@@ -383,7 +289,7 @@ impl Router {
     }
 
     /// Returns the caller's error type, because converting the result would copy the record.
-    fn record<E: From<RowError>>(binding: &mut Binding, event: &Event<'_>) -> Result<Routed, E> {
+    fn record<E: From<RowError>>(binding: &mut Binding, event: &Event<'_>) -> Result<Record, E> {
         if event.cells.len() != binding.width {
             let cells = event.cells.len();
             let Binding { width, table, .. } = binding;
@@ -427,7 +333,7 @@ impl Router {
             BodySource::Converted(body) => body.structured(event, EnvelopeParts { fields, route, version })?,
             BodySource::Shaped(body) => body.bytes(event)?,
         };
-        Ok(Routed::Record(Record {
+        Ok(Record {
             identity: event.identity,
             topic,
             key,
@@ -437,7 +343,7 @@ impl Router {
             timestamp_ms: column_ms.unwrap_or_else(|| event.commit_time.unix_millis()),
             is_dated_by_row: column_ms.is_some(),
             partition,
-        }))
+        })
     }
 }
 
@@ -500,13 +406,13 @@ impl Placements {
 }
 
 /// Returns an error for each option that must name a column but is empty.
-fn empty_column_errors(options: &Options) -> Vec<OptionError> {
+fn empty_column_errors(mapping: &Mapping) -> Vec<OptionError> {
     let columns = [
-        ("table.field.event.id", Some(&options.table_field_event_id)),
-        ("table.field.event.key", Some(&options.table_field_event_key)),
-        ("table.field.event.payload", Some(&options.table_field_event_payload)),
-        ("table.field.event.timestamp", options.table_field_event_timestamp.as_ref()),
-        ("route.by.field", Some(&options.route_by_field)),
+        ("table.field.event.id", Some(&mapping.id_column)),
+        ("table.field.event.key", Some(&mapping.key_column)),
+        ("table.field.event.payload", Some(&mapping.payload_column)),
+        ("table.field.event.timestamp", mapping.timestamp_column.as_ref()),
+        ("route.by.field", Some(&mapping.route_column)),
     ];
     let empty = columns.into_iter().filter(|(_, column)| column.is_some_and(String::is_empty));
     empty.map(|(option, _)| OptionError::new(option, "the column name is empty")).collect()
@@ -514,11 +420,11 @@ fn empty_column_errors(options: &Options) -> Vec<OptionError> {
 
 /// Checks that the envelope can be built. Debezium accepts such options and then fails on every row
 /// (`SchemaBuilder.field`).
-fn envelope_errors(options: &Options, connector: &Connector) -> Vec<OptionError> {
+fn envelope_errors(mapping: &Mapping, connector: &Connector) -> Vec<OptionError> {
     let error = |reason: String| OptionError::new("table.fields.additional.placement", reason);
     let mut errors = Vec::new();
     let mut names = std::collections::BTreeSet::from([body::PAYLOAD_FIELD]);
-    for placement in &options.table_fields_additional_placement {
+    for placement in &mapping.placements {
         if let Target::Envelope(name) = &placement.target
             && !names.insert(name)
         {
@@ -529,7 +435,7 @@ fn envelope_errors(options: &Options, connector: &Connector) -> Vec<OptionError>
             )));
         }
     }
-    if options.is_enveloped() && connector.value.writes_schemas() && connector.options.topic_prefix.is_none() {
+    if mapping.is_enveloped() && connector.value.writes_schemas() && connector.options.topic_prefix.is_none() {
         let reason = "the envelope's schema name starts with the connector's \"topic.prefix\", which is not set; \
                       set it in the same section as the converters";
         errors.push(error(reason.to_owned()));

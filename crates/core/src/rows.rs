@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The answers about an outbox row that all commands share: what became of it, and what shows its order.
 
 /// What became of a row, for one relay.

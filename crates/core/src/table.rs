@@ -1,7 +1,6 @@
 //! The name of a table, and its description in the catalog.
 
 pub mod description;
-#[doc(hidden)]
 pub mod name_lookup;
 
 use std::fmt;

@@ -37,7 +37,6 @@ const INVALID_VERSION: u128 = 0xff;
 
 /// The value of a `traceparent` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TraceParent {
     /// The trace.
     pub trace_id: u128,

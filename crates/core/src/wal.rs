@@ -22,9 +22,7 @@ pub mod catalog;
 pub mod feedback;
 pub mod inserts;
 pub mod preview;
-#[doc(hidden)]
 pub mod reassembly;
-#[doc(hidden)]
 pub mod recovery;
 pub(crate) mod resume;
 pub mod session;

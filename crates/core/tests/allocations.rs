@@ -17,7 +17,7 @@ use walpost_core::protocol::frame::Frame;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Begin, Cell, Column, Commit, Insert, Message, Relation, Tuple};
 use walpost_core::router::outbox::Outbox;
-use walpost_core::router::{Connector, Options, Router};
+use walpost_core::router::{Connector, Mapping, Router};
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
 use walpost_core::time::{Moment, Timestamp};
@@ -91,7 +91,7 @@ fn transactions(numbers: Range<u64>) -> Vec<Frame> {
 
 fn router(connector: &[(&str, &str)], options: &[(&str, &str)]) -> Router {
     let connector = ConnectorOptions::from_pairs(connector.iter().copied()).unwrap().options;
-    let options = Options::from_pairs(options.iter().copied()).unwrap().options;
+    let options = Mapping::from_pairs(options.iter().copied()).unwrap().options;
     Router::of_connector(options, Connector::new(connector, "run").unwrap()).unwrap()
 }
 

@@ -26,15 +26,14 @@ pub type Files = BTreeMap<String, Vec<u8>>;
 
 /// Something that is wrong with a file of a contract directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Problem {
+pub struct FileProblem {
     /// The file's path within the directory.
     pub file: String,
     /// The message, which starts with a code.
     pub message: String,
 }
 
-impl Problem {
+impl FileProblem {
     fn new(file: &str, message: String) -> Self {
         Self { file: file.to_owned(), message }
     }
@@ -61,13 +60,15 @@ impl Contracts {
     ///
     /// # Errors
     /// Returns the problem of each file that is not valid JSON, or not a valid schema.
-    pub fn compile(files: &Files) -> Result<Self, Vec<Problem>> {
+    pub fn compile(files: &Files) -> Result<Self, Vec<FileProblem>> {
         let mut problems = Vec::new();
         let mut documents = BTreeMap::new();
         for (file, content) in files.iter().filter(|(file, _)| !file.starts_with(SAMPLES)) {
             match serde_json::from_slice::<Value>(content) {
                 Ok(document) => drop(documents.insert(file.clone(), document)),
-                Err(error) => problems.push(Problem::new(file, format!("[contract_invalid] invalid JSON: {error}"))),
+                Err(error) => {
+                    problems.push(FileProblem::new(file, format!("[contract_invalid] invalid JSON: {error}")))
+                }
             }
         }
         let mut contracts = Self { documents: Arc::new(documents), schemas: BTreeMap::new(), names: BTreeSet::new() };
@@ -79,13 +80,15 @@ impl Contracts {
                     let versions = contracts.schemas.entry(event_type.to_owned()).or_default();
                     versions.insert(version, Schema { file: file.clone(), compiled });
                 }
-                Err(error) => problems.push(Problem::new(file, format!("[contract_invalid] invalid schema: {error}"))),
+                Err(error) => {
+                    problems.push(FileProblem::new(file, format!("[contract_invalid] invalid schema: {error}")))
+                }
             }
         }
         if problems.is_empty() && contracts.schemas.is_empty() {
             let message = "[contract_invalid] the directory has no schema; name each one after its event type and \
                            version, as in OrderCreated.v1.json";
-            problems.push(Problem::new("", message.to_owned()));
+            problems.push(FileProblem::new("", message.to_owned()));
         }
         if problems.is_empty() { Ok(contracts) } else { Err(problems) }
     }
@@ -123,7 +126,6 @@ impl PartialEq for Contracts {
 
 /// The validation step of one outbox.
 #[derive(Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Validation {
     contracts: Contracts,
     /// The column that holds an event's schema version.

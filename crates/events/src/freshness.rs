@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Decides whether a cached answer of the schema registry is recent enough to use, and when to ask again.
 
 use std::time::Duration;

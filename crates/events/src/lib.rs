@@ -16,7 +16,6 @@
 
 pub mod cloudevents;
 pub mod contract;
-#[doc(hidden)]
 pub mod freshness;
 mod json;
 mod json_schema;

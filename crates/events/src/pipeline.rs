@@ -15,7 +15,6 @@ use crate::spellings::Spellings;
 
 /// The steps of one outbox, in the order in which they run. `S` supplies registered schemas.
 #[derive(Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Pipeline<S> {
     type_column: String,
     /// Validates the payload that the service wrote.
@@ -102,11 +101,7 @@ impl<S: Schemas> Transform for Pipeline<S> {
         columns
     }
 
-    fn apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RowError> {
-        self.try_apply(event, route).map_err(RouteError::into_released)
-    }
-
-    fn try_apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RouteError> {
+    fn apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RouteError> {
         let attempt = self.encoding.as_ref().map(|encoding| encoding.begin(event)).transpose()?;
         if let Some((validation, payload)) = self.validation.as_ref().zip(event.payload) {
             validation.apply((event.event_type, event.version), payload, self.redactor.is_some())?;

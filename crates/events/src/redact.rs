@@ -1,7 +1,6 @@
 //! Removes, masks, hashes or encrypts parts of a payload, and headers.
 
 pub(crate) mod cipher;
-#[doc(hidden)]
 pub mod matches;
 pub(crate) mod path;
 mod redaction;
@@ -22,7 +21,6 @@ pub const MASK: &str = "***";
 
 /// What happens to a value. If several rules match it, the first of these applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Action {
     /// Remove it.
     Drop,
@@ -67,15 +65,13 @@ impl Redactor {
         Self { paths, headers, matches }
     }
 
-    /// Unstable. Returns the rules with their numbers of matches.
-    #[doc(hidden)]
+    /// Returns the rules with their numbers of matches.
     #[must_use]
     pub fn matches(&self) -> &Matches {
         &self.matches
     }
 
-    /// Unstable. Returns whether any rule applies to the payload.
-    #[doc(hidden)]
+    /// Returns whether any rule applies to the payload.
     #[must_use]
     pub fn has_paths(&self) -> bool {
         !self.paths.is_empty()
@@ -97,15 +93,13 @@ impl Redactor {
         Ok(masked.map_or_else(|| payload.to_vec(), String::into_bytes))
     }
 
-    /// Unstable. Returns a rule's path that overlaps the value at `steps` in the payload.
-    #[doc(hidden)]
+    /// Returns a rule's path that overlaps the value at `steps` in the payload.
     #[must_use]
     pub fn overlapping_path(&self, steps: &[String], is_container: bool) -> Option<&Path> {
         self.paths.iter().map(|(path, _)| path).find(|path| path.overlaps(steps, is_container))
     }
 
-    /// Unstable. Returns the name of a header that a rule applies to, if there is one.
-    #[doc(hidden)]
+    /// Returns the name of a header that a rule applies to, if there is one.
     #[must_use]
     pub fn first_header(&self) -> Option<&str> {
         self.headers.first().map(|(name, _)| name.as_str())

@@ -35,24 +35,16 @@ pub trait Schemas: Debug + Send + Sync {
     /// was committed at that time.
     ///
     /// # Errors
-    /// Returns a [pending](RowError::pending) error until the schema is available, and another error if the event must
-    /// become a dead letter.
-    fn encoder(&self, subject: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RowError>;
+    /// Returns [`RouteError::Pending`] until the schema is available, and another error if the event must become a dead
+    /// letter.
+    fn encoder(&self, subject: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RouteError>;
 
-    /// Unstable. Like [`encoder`](Self::encoder), with a typed error.
-    #[doc(hidden)]
-    fn try_encoder(&self, subject: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RouteError> {
-        self.encoder(subject, committed).map_err(RouteError::from_released)
-    }
-
-    /// Unstable. Reports that an event was encoded as the record or message `chosen`, which its name does not select.
-    #[doc(hidden)]
-    fn guessed(&self, _subject: &str, _record_name: &str, _chosen: &str) {}
+    /// Reports that an event was encoded as the record or message `chosen`, which its name does not select.
+    fn guessed(&self, subject: &str, record_name: &str, chosen: &str);
 }
 
 /// How the subject of an event is named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Strategy {
     /// `<topic>-value`
     Topic,

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this one, and any release can change it.
-//!
 //! Logs in to Google Cloud with Google's own library, for Pub/Sub, Cloud SQL and Google's managed Kafka.
 
 #[cfg(feature = "login")]

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this one, and any release can change it.
-//!
 //! An HTTP client for one server, on hyper's connection pool. It follows no redirect, because that would send the
 //! credentials to another server, and it ignores the proxy variables. Other protocols use its [`Dialer`].
 

@@ -1,4 +1,4 @@
-//! Unstable: only the `walpost` crate may use this API. It converts Debezium's configuration into walpost's.
+//! Converts Debezium's configuration into walpost's.
 //!
 //! One table has an entry for each option. Both `docs/debezium.md` and the importer use that table, so they cannot
 //! disagree. The router's options and their old names are defined in `walpost-core` instead.

@@ -10,7 +10,6 @@ mod server;
 use walpost_core::util::nearest::nearest;
 
 /// The prefix of a key that the importer writes to make walpost reject the file until the user has decided.
-#[doc(hidden)]
 pub const DECIDE_PREFIX: &str = "decide.";
 
 /// How walpost supports an option.

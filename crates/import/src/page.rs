@@ -146,14 +146,14 @@ pub fn render() -> String {
          [configuration.md](configuration.md) describes each one.\n\n\
          | option | default | support |\n|---|---|---|\n",
     );
-    for option in router::Options::known() {
+    for option in router::Mapping::known() {
         row(&mut page, &[&code(option.name), &default_of(option), Support::Same.word()]);
     }
     page.push_str(
         "\nwalpost accepts these old names with a warning. Current Debezium versions ignore them.\n\n\
          | old name | ignored since | current name |\n|---|---|---|\n",
     );
-    for former in router::Options::former() {
+    for former in router::Mapping::former() {
         row(&mut page, &[&code(former.name), former.gone, &code(former.now)]);
     }
     page.push_str(
@@ -205,8 +205,8 @@ mod tests {
     fn lists_every_option() {
         let page = render();
         let names = options::groups().flat_map(|group| group.entries).map(|entry| entry.name);
-        let names = names.chain(router::Options::known().iter().map(|option| option.name));
-        let names = names.chain(router::Options::former().iter().map(|former| former.name));
+        let names = names.chain(router::Mapping::known().iter().map(|option| option.name));
+        let names = names.chain(router::Mapping::former().iter().map(|former| former.name));
         let names = names.chain(connect::Options::known().iter().map(|option| option.name));
         for name in names {
             assert!(page.contains(&format!("| `{name}` |")), "{name}");

@@ -1,7 +1,7 @@
 //! Builds `[outbox.router]` from the transformation chain. Only the outbox event router can be imported, and after it
 //! a `RegexRouter` and `InsertHeader`.
 
-use walpost_core::router::{FormerName, Options};
+use walpost_core::router::{FormerName, Mapping};
 
 use super::draft::{Draft, Heading};
 use super::option_map::OptionMap;
@@ -152,7 +152,7 @@ fn routing(
 /// Returns the column that `tracing.*` options select, if there are any such options.
 fn trace_column(own: &OptionMap) -> Option<String> {
     own.iter().find(|(name, _)| name.starts_with("tracing."))?;
-    let default = Options::default().tracing_span_context_field;
+    let default = Mapping::default().span_context_column;
     let column = own.get("tracing.span.context.field").unwrap_or(&default).trim();
     // For a reference, loading the file warns that the key is missing.
     (!column.is_empty() && !has_reference(column)).then(|| column.to_owned())
@@ -161,7 +161,7 @@ fn trace_column(own: &OptionMap) -> Option<String> {
 /// Imports the router's options, in the order of Debezium's documentation.
 fn import_options(alias: &str, mut own: OptionMap, version: Version, section: &mut Section, draft: &mut Draft) {
     let full_name = |name: &str| format!("transforms.{alias}.{name}");
-    for former in Options::former() {
+    for former in Mapping::former() {
         if let Some(value) = own.take(former.name) {
             import_old_name(former, (&full_name(former.name), &value), version, &mut own, section, draft);
         }
@@ -170,13 +170,13 @@ fn import_options(alias: &str, mut own: OptionMap, version: Version, section: &m
         let why = "Debezium never reads this option, so the records have no header for the type.";
         draft.omit(Heading::Needless, &full_name(UNREAD_TYPE), &column, why);
     }
-    for known in Options::known() {
+    for known in Mapping::known() {
         if let Some(value) = own.take(known.name) {
             import_option(known.name, (&full_name(known.name), &value), section, draft);
         }
     }
     for (name, value) in own.iter() {
-        let names = Options::known().iter().map(|known| known.name);
+        let names = Mapping::known().iter().map(|known| known.name);
         let guess = walpost_core::util::nearest::nearest(name, names);
         let guess = guess.map_or_else(String::new, |known| format!(" Did you mean {known}?"));
         let why = format!("the router has no such option, and Debezium ignores it.{guess}");
@@ -244,7 +244,7 @@ fn import_option(name: &str, (option, value): (&str, &str), section: &mut Sectio
     if has_reference(value) {
         return section.pair(name, &translated);
     }
-    match Options::from_pairs([(name, value)]) {
+    match Mapping::from_pairs([(name, value)]) {
         Ok(_) => section.pair(name, value),
         Err(errors) => {
             let reasons: Vec<_> = errors.iter().map(|error| error.reason.as_str()).collect();

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Checks brokers and topics before anything is sent, and reports all errors and weak settings at once.
 //!
 //! The check creates and writes nothing. It cannot verify write access to a topic, because brokers report a missing
@@ -18,7 +16,6 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::problem::finding::{Finding, TopicId};
 use walpost_core::problem::hint::Hint;
 use walpost_core::util::topic_name;
@@ -47,12 +44,6 @@ struct Existing {
     name: String,
     /// The lowest number of replicas of its partitions.
     replicas: usize,
-}
-
-/// Checks the brokers and each topic, in at most about 15 s. `topics` lists the topics that are known in advance, and
-/// may be empty.
-pub async fn check(settings: &Settings, topics: &[String]) -> Vec<TextFinding> {
-    walpost_core::problem::finding::released(findings(settings, topics).await)
 }
 
 /// Like [`check`], with typed findings.

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Stores checkpoints in a dedicated compacted topic. Each relay has one record, keyed by its name and written in the
 //! Kafka transaction that carries the events.
 //!
@@ -14,7 +12,6 @@
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::port;
 use walpost_core::position::{Checkpoint, Epoch};
 use walpost_core::problem::finding::Finding;
@@ -56,7 +53,6 @@ const TOPIC_SPEC: TopicSpec = TopicSpec {
 
 /// An error in reading or writing a checkpoint.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CheckpointError {
     /// The topic cannot be read.
     #[error("[checkpoint_unreadable] cannot read the checkpoint")]
@@ -150,11 +146,6 @@ impl CheckpointTopic {
             CreateError::Permanent(failure) => CheckpointError::Write(failure),
             CreateError::Transient(error) => CheckpointError::Read(error),
         })
-    }
-
-    /// Reports problems with the topic, including settings that weaken the delivery guarantees.
-    pub async fn check(&self) -> Vec<TextFinding> {
-        walpost_core::problem::finding::released(checkpoint_topic_findings(self).await)
     }
 
     /// Waits until every record written so far is either aborted or committed and readable. Returns whether it had to

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! A librdkafka producer with a thread that dispatches its events to the [`Context`].
 //!
 //! rdkafka's `ThreadedProducer` does the same, but it polls for 100 ms at a time and spins through the last

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Stores dead letters in a compacted topic, along with their states and operators' requests.
 //!
 //! # Records
@@ -45,9 +43,8 @@ use records::RecordBuilder;
 pub(crate) use sink::TransactionalDlq;
 use tracing::debug;
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::dlq::admin::Unreadable;
-use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked};
+use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey};
 use walpost_core::port::DeadLetters;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::command;
@@ -93,7 +90,6 @@ const TOPIC_SPEC: TopicSpec = TopicSpec {
 
 /// An error in reading or writing dead letters.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DlqError {
     /// The topic cannot be read.
     #[error("[dlq_unreadable] cannot read the dead letters")]
@@ -186,8 +182,7 @@ impl DlqTopic {
         Self::with_index(settings, relay, topic, keep_ended, cache.0.clone())
     }
 
-    /// Unstable. Returns the table names of the dead letters that have been read.
-    #[doc(hidden)]
+    /// Returns the table names of the dead letters that have been read.
     #[must_use]
     pub fn table_names(&self) -> walpost_core::dlq::TableNames {
         self.reader.index().table_names.clone()
@@ -237,11 +232,6 @@ impl DlqTopic {
         })
     }
 
-    /// Reports problems with the topic, including settings that weaken the delivery guarantees.
-    pub async fn check(&self) -> Vec<TextFinding> {
-        walpost_core::problem::finding::released(dlq_topic_findings(self).await)
-    }
-
     /// Reads the records committed since the last read. Writes nothing.
     ///
     /// # Errors
@@ -252,8 +242,7 @@ impl DlqTopic {
         Ok(())
     }
 
-    /// Unstable. Returns when the oldest open dead letter was stored, as of the last read of the topic.
-    #[doc(hidden)]
+    /// Returns when the oldest open dead letter was stored, as of the last read of the topic.
     #[must_use]
     pub fn oldest_open(&self) -> Option<Timestamp> {
         let index = self.reader.index();
@@ -303,6 +292,11 @@ impl DlqTopic {
 impl DeadLetters for DlqTopic {
     type Error = DlqError;
 
+    /// Only the inventory shows which keys the topic parks.
+    async fn are_unparked(&mut self, _keys: &[ParkingKey]) -> Result<bool, DlqError> {
+        Ok(false)
+    }
+
     /// Waits for open transactions first. The relay unparks keys based on the inventory, so no dead letter may be
     /// hidden.
     async fn inventory(&mut self) -> Result<Inventory, DlqError> {
@@ -325,7 +319,7 @@ impl DeadLetters for DlqTopic {
 
     /// Reads the topic to its end first, so that an existing dead letter is recognized and only its attempt count
     /// increases. Rewriting it would change its place in the queue.
-    async fn set_aside(&mut self, dead_letters: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
+    async fn write(&mut self, dead_letters: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
         self.catch_up().await?;
         let now = now();
         let failed = self.write_error();

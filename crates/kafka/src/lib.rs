@@ -20,28 +20,18 @@
 //!   is not a documented use of its API, so a test checks it.
 
 mod bearer;
-#[doc(hidden)]
 pub mod check;
-#[doc(hidden)]
 pub mod checkpoint;
-#[doc(hidden)]
 pub mod client;
-mod compat;
-#[doc(hidden)]
 pub mod dlq;
 mod internal_topic;
 mod oauth;
-#[doc(hidden)]
 pub mod producer;
-#[doc(hidden)]
 pub mod reader;
 mod settings;
 mod transaction;
 
-pub use check::check;
 pub use checkpoint::{CheckpointError, CheckpointTopic};
-#[doc(hidden)]
-pub use compat::*;
 pub use dlq::{DlqAdmin, DlqCache, DlqError, DlqTopic};
 pub use producer::Producer;
 pub use producer::record::is_legal_topic;

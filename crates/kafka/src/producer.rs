@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The Kafka sink. Records wait in [per-partition queues](batching), go to a [pool] of librdkafka clients in
 //! batches, and each gets one delivery report.
 //!
@@ -349,7 +347,7 @@ impl Producer {
     /// Switches to a new client if the current one is idle and knows many deleted topics.
     fn forget_deleted_topics(&mut self) {
         let topics = self.counts.deleted_topics();
-        if topics < MAX_DELETED_TOPICS || self.outstanding() > 0 || self.awaits_lookup || self.verdict().is_some() {
+        if topics < MAX_DELETED_TOPICS || self.outstanding() > 0 || self.awaits_lookup || self.fatal_error().is_some() {
             return;
         }
         // This fails if a TLS file is being replaced, and the old client then stays.
@@ -396,7 +394,7 @@ impl Sink for Producer {
             }
             self.purge_if_fatal();
             let outstanding = self.outstanding();
-            if outstanding == 0 && !self.is_fatal_signaled && self.verdict().is_some() {
+            if outstanding == 0 && !self.is_fatal_signaled && self.fatal_error().is_some() {
                 self.is_fatal_signaled = true;
                 return;
             }
@@ -441,11 +439,11 @@ impl Sink for Producer {
         self.pool.stop_growing();
     }
 
-    fn verdict(&self) -> Option<Failure> {
+    fn fatal_error(&self) -> Option<Failure> {
         self.client().context().fatal_login_error()
     }
 
-    fn away(&self) -> Option<&str> {
+    fn outage(&self) -> Option<&str> {
         self.probe.outage()
     }
 

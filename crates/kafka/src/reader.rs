@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads topics: Kafka Connect offsets, checkpoints, dead letters and [events].
 //!
 //! The consumer joins no group and commits no offsets. It sees only committed records, and stops at the end offset that
@@ -56,7 +54,6 @@ pub type LastValues = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// An error in reading a topic.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// No broker is reachable. The message includes the next step, so that all commands and the log show the same one.
     #[error(

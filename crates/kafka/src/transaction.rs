@@ -410,7 +410,7 @@ impl Transactional {
             self.is_fenced |= failed.is_fence();
             let was_allowed = self.producer.client().context().has_delivered();
             let failure = failed.into_failure(call, &self.id, &self.servers, self.timeout, was_allowed);
-            match self.producer.away() {
+            match self.producer.outage() {
                 Some(outage) if failure.class == Class::Sink => {
                     Failure::new(Class::Sink, format!("{outage}; {failure}"))
                 }
@@ -471,12 +471,12 @@ impl Sink for Transactional {
         self.producer.hurry();
     }
 
-    fn verdict(&self) -> Option<Failure> {
-        self.producer.verdict()
+    fn fatal_error(&self) -> Option<Failure> {
+        self.producer.fatal_error()
     }
 
-    fn away(&self) -> Option<&str> {
-        self.producer.away()
+    fn outage(&self) -> Option<&str> {
+        self.producer.outage()
     }
 
     /// Tries briefly to abort the transaction, and withdraws all records. The sink then rejects records until
@@ -500,8 +500,8 @@ impl TransactionalSink for Transactional {
         self.needs_new_epoch
     }
 
-    fn set_aside(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal> {
-        let is_new = self.admit_dead_letter()?.set_aside(dead_letter);
+    fn write_dead_letter(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal> {
+        let is_new = self.admit_dead_letter()?.write_dead_letter(dead_letter);
         self.accept_dead_letter().map(|()| is_new)
     }
 

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this one, and any release can change it.
-//!
 //! Publishes each record to NATS JetStream, by default with its topic as the subject.
 
 #[cfg(feature = "transport")]

@@ -39,7 +39,6 @@ ON CONFLICT DO NOTHING";
 
 /// The stored state of a backfill.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Stored {
     /// The format version of the row.
     pub format_version: i32,
@@ -53,14 +52,12 @@ pub struct Stored {
     pub started_at: Timestamp,
     /// Whether all rows are published.
     pub is_finished: bool,
-    /// Unstable. Whether a condition has excluded rows.
-    #[doc(hidden)]
+    /// Whether a condition has excluded rows.
     pub is_partial: bool,
 }
 
 /// The right to write the progress of a backfill, until another process claims it.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Claim {
     relay: String,
     table: TableName,
@@ -90,11 +87,10 @@ pub async fn load(session: &Session, relay: &str, table: &TableName) -> Result<O
     session.query(LOAD, &[&relay, &table.schema, &table.table]).await?.first().map(stored).transpose()
 }
 
-/// Unstable. Copies the progress that a table has under a former name, if the relay's stored entries show one.
+/// Copies the progress that a table has under a former name, if the relay's stored entries show one.
 ///
 /// # Errors
 /// The table is missing or cannot be written.
-#[doc(hidden)]
 pub async fn inherit(session: &Session, relay: &str, slot: &SlotName, table: &TableName) -> Result<(), Error> {
     let store = RecordStore { session, relay, slot };
     let Some(entries) = store.entries().await? else { return Ok(()) };

@@ -23,7 +23,6 @@ use crate::client::error::{Class, needs_operator};
 
 /// Why a checkpoint could not be read or written.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The source database was unreachable or returned an error.
     #[error("[checkpoint_unreachable] cannot access the checkpoint in the source database")]

@@ -3,9 +3,7 @@
 pub mod connection;
 pub mod error;
 pub mod identifier;
-#[doc(hidden)]
 pub mod long_reads;
-#[doc(hidden)]
 pub mod protection;
 pub mod replication;
 pub(crate) mod server_time;

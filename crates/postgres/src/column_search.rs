@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds out which of many outboxes have a row with some value, without a statement for each.
 
 use std::collections::{BTreeMap, BTreeSet};

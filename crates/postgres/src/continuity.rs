@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads the inputs of [the plan of periods, ranges and gaps](walpost_core::continuity), and applies its
 //! writes. Nothing here decides what a change means.
 

@@ -10,16 +10,12 @@
 //! for a row in the new cluster's WAL.
 
 pub mod admin;
-#[doc(hidden)]
 pub mod columns;
-#[doc(hidden)]
 pub mod deferred;
-#[doc(hidden)]
 pub mod fetch;
 mod headers;
 pub mod orphaned;
 mod parked;
-pub(crate) mod released;
 mod row;
 mod statements;
 mod store;
@@ -43,7 +39,6 @@ const LARGE_ROW: usize = 4 << 20;
 
 /// An error from reading or writing the DLQ table.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The source database did not answer, or rejected a statement.
     #[error("{}", summary(.source))]

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads an outbox's JSON fields, and applies its filters, in SQL.
 
 use walpost_core::router::Router;
@@ -14,9 +12,9 @@ const SEPARATOR: &str = "\0";
 /// Returns whether statements about an outbox's rows need `walpost.json_text`.
 #[must_use]
 pub fn needs_functions(router: &Router) -> bool {
-    let options = router.options();
-    let names = [&options.table_field_event_id, &options.table_field_event_key, &options.route_by_field];
-    let filtered = router.extensions().filters.iter().map(|filter| &filter.name);
+    let mapping = router.mapping();
+    let names = [&mapping.id_column, &mapping.key_column, &mapping.route_column];
+    let filtered = router.mapping().filters.iter().map(|filter| &filter.name);
     names.into_iter().chain(filtered).any(|name| matches!(router.source(name), Source::Json(_)))
 }
 

@@ -20,26 +20,17 @@ mod bounds;
 mod catalog_sql;
 pub mod checkpoint;
 pub mod client;
-#[doc(hidden)]
 pub mod column_search;
-mod compat;
-#[doc(hidden)]
 pub mod continuity;
 pub mod dlq;
-#[doc(hidden)]
 pub mod json_fields;
-#[doc(hidden)]
 pub mod objects;
-#[doc(hidden)]
 pub mod own_records;
 pub mod poll;
 pub mod retention;
-#[doc(hidden)]
 pub mod row_state;
-#[doc(hidden)]
 pub mod sample;
 // The name `setup` is a released path.
-#[doc(hidden)]
 pub mod set_up;
 pub mod snapshot;
 pub mod wal;
@@ -48,5 +39,3 @@ mod xid;
 pub use client::connection::{ConnectionSettings, Endpoint};
 pub use client::error::{Class, Error};
 pub use client::identifier::SlotName;
-#[doc(hidden)]
-pub use compat::*;

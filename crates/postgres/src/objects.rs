@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The list of all objects that walpost can create in a database, with their SQL, purpose, owner and grants.
 //!
 //! To add a table or a function, declare it in [`tables`] or [`functions`], and let the relay want it. The plans of

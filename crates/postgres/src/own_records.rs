@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! What a relay remembers in the schema `walpost`, beside its checkpoint, its dead letters and its leases.
 
 pub mod destination;

@@ -42,35 +42,25 @@
 //! `TRUNCATE` or a recreated table is therefore published too.
 
 mod admin;
-#[doc(hidden)]
 pub mod arrivals;
-#[doc(hidden)]
 pub mod hazards;
-#[doc(hidden)]
 pub mod held;
 mod id_order;
 pub(crate) mod indexes;
-#[doc(hidden)]
 pub mod join;
 mod lease;
-#[doc(hidden)]
 pub mod old_snapshot;
-#[doc(hidden)]
 pub mod progress;
 mod prune;
 mod read;
-#[doc(hidden)]
 pub mod rejected;
 pub mod removals;
 pub(crate) mod sql;
 mod sweep;
-#[doc(hidden)]
 pub mod time;
 pub(crate) mod triggers;
 mod unroutable;
-#[doc(hidden)]
 pub mod waiting;
-#[doc(hidden)]
 pub mod write;
 
 pub use admin::{Blocking, Summary};
@@ -98,7 +88,6 @@ const NOT_FAILED: &str = "ok";
 
 /// The names of the columns that hold a row's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Columns {
     /// A unique integer that gives the order of the rows.
     pub id: String,
@@ -118,7 +107,6 @@ pub struct Columns {
 
 /// The values of the status column, in their text form.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Statuses {
     /// The row is not published yet.
     pub pending: String,
@@ -141,7 +129,6 @@ pub enum UnsentDeletes {
 
 /// How a table is polled.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Options {
     /// The settings of the state machine.
     pub settings: Settings,
@@ -151,17 +138,13 @@ pub struct Options {
     pub statuses: Statuses,
     /// Whether published rows are deleted instead of marked as sent.
     pub deletes: bool,
-    /// Unstable. The column that keeps a scheduled row's due time once `next_attempt_at` is overwritten.
-    #[doc(hidden)]
+    /// The column that keeps a scheduled row's due time once `next_attempt_at` is overwritten.
     pub due_column: Option<String>,
-    /// Unstable. The table's own boolean or time that is set once a row is published. See [`for_table`](Self::for_table).
-    #[doc(hidden)]
+    /// The table's own boolean or time that is set once a row is published. See [`for_table`](Self::for_table).
     pub sent_flag: Option<String>,
-    /// Unstable. The column by which a setup numbers existing rows, if it adds the ID.
-    #[doc(hidden)]
+    /// The column by which a setup numbers existing rows, if it adds the ID.
     pub order_column: Option<String>,
-    /// Unstable. The statuses of rows that are not meant to be published.
-    #[doc(hidden)]
+    /// The statuses of rows that are not meant to be published.
     pub ignored_statuses: Vec<String>,
     /// Whether a trigger gives rows their IDs in the order of their commits.
     pub orders_at_commit: bool,
@@ -182,9 +165,8 @@ impl Options {
         if self.prefers_integer_id && has_integer_id { "id" } else { &self.columns.id }
     }
 
-    /// Unstable. Adapts the options to a status column that is a boolean or a time. That column then only says whether a
+    /// Adapts the options to a status column that is a boolean or a time. That column then only says whether a
     /// row is published, and the other states go into a column of walpost's own.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_table(&self, shape: &Table) -> Self {
         let mut options = self.clone();
@@ -208,8 +190,7 @@ impl Options {
         options
     }
 
-    /// Unstable. Returns whether the text of a row's [`sent_flag`](Self::sent_flag) means that it is published.
-    #[doc(hidden)]
+    /// Returns whether the text of a row's [`sent_flag`](Self::sent_flag) means that it is published.
     #[must_use]
     pub fn is_flag_set(text: Option<&str>) -> bool {
         text.is_some_and(|text| text != "f")
@@ -267,15 +248,13 @@ impl PolledTable {
         Self { outbox, options, shape, time, sql }
     }
 
-    /// Unstable. Returns the table as the catalog described it.
-    #[doc(hidden)]
+    /// Returns the table as the catalog described it.
     #[must_use]
     pub fn shape(&self) -> &Table {
         &self.shape
     }
 
-    /// Unstable. Returns each row's state by its status column.
-    #[doc(hidden)]
+    /// Returns each row's state by its status column.
     #[must_use]
     pub fn state(&self) -> StateSql {
         let Sql { is_open, is_timed, is_new, is_parked, is_dead, is_sent, columns, .. } = &self.sql;

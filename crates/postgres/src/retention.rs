@@ -15,23 +15,15 @@
 //! for about a second, and is retried in the next round if the table is busy. The relay need not own the table, because
 //! it calls functions in the schema `walpost` that run as the owner.
 
-#[doc(hidden)]
 pub mod attachments;
 pub mod coverage;
-#[doc(hidden)]
 pub mod dormant;
-#[doc(hidden)]
 pub mod leaves;
-#[doc(hidden)]
 pub mod other_relays;
 pub mod partitions;
-#[doc(hidden)]
 pub mod proof;
-#[doc(hidden)]
 pub mod prune;
-#[doc(hidden)]
 pub mod range;
-#[doc(hidden)]
 pub mod side_effects;
 pub(crate) mod stored_ranges;
 

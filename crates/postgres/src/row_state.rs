@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Builds the SQL expression for what a table shows about the row `o`.
 
 use walpost_core::rows::Reason;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads a bounded sample of a table's newest rows, or of its values, however large the table is.
 
 mod values;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Brings a database into the state that a relay needs, in three steps:
 //!
 //! 1. [`Facts::read`] reads what exists, and decides nothing.
@@ -20,7 +18,6 @@ mod facts;
 mod grants;
 pub mod plan;
 mod polled_table;
-pub(crate) mod released;
 pub mod removal;
 pub mod review;
 pub mod script;

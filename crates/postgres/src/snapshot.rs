@@ -23,23 +23,16 @@
 //! This module does not check whether rows were deleted. See [`repair`](crate::admin::repair) for that.
 
 pub(crate) mod comparison;
-#[doc(hidden)]
 pub mod fill_scan;
-#[doc(hidden)]
 pub mod held;
-#[doc(hidden)]
 pub mod local_time;
 mod ordered;
-#[doc(hidden)]
 pub mod preparation;
 mod reader;
-#[doc(hidden)]
 pub mod row_reader;
 mod rows;
 mod scan;
-#[doc(hidden)]
 pub mod stored;
-#[doc(hidden)]
 pub mod writers;
 
 use std::time::Duration;
@@ -61,8 +54,6 @@ use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_identifier, quote_table};
 use crate::client::replication;
-#[doc(hidden)]
-pub use crate::compat::in_snapshot::*;
 
 /// The timeout for creating the slot. The server first waits for all running transactions.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(300);

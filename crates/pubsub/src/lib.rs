@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this one, and any release can change it.
-//!
 //! Publishes each record to the Pub/Sub topic of the same name, with its key as the ordering key.
 
 #[cfg(feature = "transport")]

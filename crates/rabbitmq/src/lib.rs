@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this one, and any release can change it.
-//!
 //! Publishes each record to a RabbitMQ exchange over AMQP 0-9-1, as a persistent and mandatory message with a confirm.
 
 #[cfg(feature = "transport")]

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this one, and any release can change it.
-//!
 //! Appends each record to a Redis stream, and waits until the entry is on disk and on the replicas.
 
 #[cfg(feature = "transport")]

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this one, and any release can change it.
-//!
 //! Runs a shell command that prints a secret, such as a password or a token.
 
 use std::cmp::Reverse;

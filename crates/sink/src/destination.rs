@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::text::without_separators;
@@ -117,7 +117,7 @@ pub struct SendError {
     /// What it means.
     pub kind: ErrorKind,
     /// What happened. It must quote no secret and no payload.
-    pub message: Diagnostic,
+    pub message: Problem,
 }
 
 impl SendError {
@@ -133,7 +133,7 @@ impl SendError {
             ErrorKind::Unreachable => codes::DESTINATION_UNREACHABLE,
             ErrorKind::Denied => codes::DESTINATION_DENIED,
         };
-        Self { kind, message: Diagnostic::new(code, without_separators(&what.into())) }
+        Self { kind, message: Problem::new(code, without_separators(&what.into())) }
     }
 
     /// Creates the error for a record that the protocol cannot carry.

@@ -258,7 +258,7 @@ impl KeyOrdered {
 
 impl Sink for KeyOrdered {
     fn publish(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
-        if let Some(failure) = self.verdict() {
+        if let Some(failure) = self.fatal_error() {
             return Err(failure.into());
         }
         self.queues.push(ticket, Arc::new(record.clone()));
@@ -291,11 +291,11 @@ impl Sink for KeyOrdered {
         self.queues.window(self.now())
     }
 
-    fn verdict(&self) -> Option<Failure> {
+    fn fatal_error(&self) -> Option<Failure> {
         self.fatal_error.clone()
     }
 
-    fn away(&self) -> Option<&str> {
+    fn outage(&self) -> Option<&str> {
         self.outage.as_deref()
     }
 

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this one, and any release can change it.
-//!
 //! A destination other than Kafka describes itself with a [`Kind`], and implements [`Destination`] and [`Connection`].
 //! [`KeyOrdered`] builds the whole contract of a sink on those: order, retries, reconnecting and backpressure.
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::{Delivery, Ticket, Window};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
@@ -256,7 +256,7 @@ impl Queues {
     pub(crate) fn withdraw_open(&mut self) {
         // A run without a key that has ended since `withdraw_waiting` may have put records back.
         self.withdraw_waiting();
-        let reason = || Diagnostic::new(codes::RECORD_WITHDRAWN, "the sink was reset before the answer arrived");
+        let reason = || Problem::new(codes::RECORD_WITHDRAWN, "the sink was reset before the answer arrived");
         for (ticket, attempt) in std::mem::take(&mut self.open) {
             self.reports.extend(withdrawn(std::iter::once(ticket).chain(tickets(attempt.later)), reason));
         }
@@ -309,7 +309,7 @@ impl Queues {
             ErrorKind::Ambiguous => match self.history.failed_ambiguously(record, now) {
                 Some(attempts) if attempts >= self.ambiguous_attempts => {
                     let cause = format!("this record has failed {attempts} times while others succeeded");
-                    message = Diagnostic::new(codes::DESTINATION_REJECTED, message.what).cause(cause);
+                    message = Problem::new(codes::DESTINATION_REJECTED, message.what).cause(cause);
                     Class::Row
                 }
                 _ => Class::Sink,
@@ -358,11 +358,11 @@ fn tickets(records: impl IntoIterator<Item = (Ticket, Arc<Record>)>) -> impl Ite
     records.into_iter().map(|(ticket, _)| ticket)
 }
 
-fn not_sent() -> Diagnostic {
-    Diagnostic::new(codes::RECORD_NOT_SENT, "an earlier record failed")
+fn not_sent() -> Problem {
+    Problem::new(codes::RECORD_NOT_SENT, "an earlier record failed")
 }
 
-fn withdrawn(tickets: impl Iterator<Item = Ticket>, reason: fn() -> Diagnostic) -> impl Iterator<Item = Delivery> {
+fn withdrawn(tickets: impl Iterator<Item = Ticket>, reason: fn() -> Problem) -> impl Iterator<Item = Delivery> {
     tickets.map(move |ticket| Delivery { ticket, outcome: Err(Failure::new(Class::Withdrawn, reason().to_string())) })
 }
 

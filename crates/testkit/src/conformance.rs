@@ -25,7 +25,6 @@ const CONCURRENCY: usize = 8;
 
 /// An error that prevents recording a case.
 #[derive(thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The case lacks a required part.
     #[error("the case has no {0}")]

@@ -87,7 +87,6 @@ impl fmt::Debug for Received {
 
 /// Why records could not be read.
 #[derive(thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A Kafka client call failed.
     #[error("cannot {doing}: {source}")]

@@ -8,7 +8,6 @@ use crate::{checker, consumer, relay, servers, workload};
 
 /// A failure of the test environment or of one of its components.
 #[derive(thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A server could not be started or controlled.
     #[error(transparent)]

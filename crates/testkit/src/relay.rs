@@ -27,7 +27,6 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 
 /// An error from running or observing a relay.
 #[derive(thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// An I/O operation failed.
     #[error("cannot {doing}: {source}")]

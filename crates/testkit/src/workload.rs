@@ -185,7 +185,6 @@ pub struct Report {
 
 /// A workload failure.
 #[derive(thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A PostgreSQL call failed.
     #[error("cannot {doing}: {source}")]

@@ -4,7 +4,6 @@
 //! the entry, not on whether the current configuration stores references.
 
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::dlq::deferral::Deferral;
 use walpost_core::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request, TableNames,
@@ -228,11 +227,6 @@ impl AnyDlq {
         }
     }
 
-    /// Returns the problems with the DLQ topic. The database preflight checks the DLQ table.
-    pub async fn check(&self) -> Vec<TextFinding> {
-        walpost_core::problem::finding::released(self.findings().await)
-    }
-
     /// Like [`check`](Self::check), with typed findings.
     #[cfg_attr(not(feature = "kafka"), allow(clippy::unused_async, reason = "only Kafka has topics"))]
     pub(crate) async fn findings(&self) -> Vec<Finding> {
@@ -358,7 +352,7 @@ impl AnyDlq {
 }
 
 fn id_column<'a>(outboxes: &'a [Outbox], entry: &DeadLetter) -> &'a str {
-    outbox::of_table(outboxes, &entry.table).map_or("id", |outbox| &outbox.router.options().table_field_event_id)
+    outbox::of_table(outboxes, &entry.table).map_or("id", |outbox| &outbox.router.mapping().id_column)
 }
 
 /// Counts the open dead letters of `relay` in the DLQ topic. Returns 0 if the topic is missing or forbidden.
@@ -373,7 +367,7 @@ pub async fn open_of(settings: &Settings, relay: &str) -> Result<u64, Error> {
             let (topic, keep) = (settings.dead_letter().topic(), settings.dead_letter().keep_ended());
             match DlqTopic::new(kafka.clone(), relay, topic, keep).inventory().await {
                 Err(DlqError::Read(ReadError::Missing { .. } | ReadError::Forbidden { .. })) => Ok(0),
-                inventory => Ok(inventory?.letters),
+                inventory => Ok(inventory?.entries),
             }
         }
         _ => Ok(0),
@@ -462,11 +456,11 @@ impl DeadLetters for AnyDlq {
         }
     }
 
-    async fn set_aside(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, Error> {
+    async fn write(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, Error> {
         match &mut self.store {
-            Store::Table(table) => Ok(table.set_aside(entries).await?),
+            Store::Table(table) => Ok(table.write(entries).await?),
             #[cfg(feature = "kafka")]
-            Store::Topic(topic) => Ok(topic.set_aside(entries).await?),
+            Store::Topic(topic) => Ok(topic.write(entries).await?),
         }
     }
 

@@ -8,7 +8,6 @@ use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::startup::{Expected, ServerState};
 use walpost_postgres::admin::inspect::{OutboxSubject, Subject};
-use walpost_postgres::admin::setup::SetupSettings;
 use walpost_postgres::checkpoint::{FileStore, PostgresStore, SlotStore, Store};
 
 use crate::backends::checkpoint::AnyStore;
@@ -76,20 +75,6 @@ pub fn checkpoint_at(
         commit_time,
         settled_rows,
         epoch: Epoch(0),
-    }
-}
-
-/// Returns the objects that `init` must create.
-#[must_use]
-pub fn setup(settings: &Settings, with_outbox: bool) -> SetupSettings {
-    SetupSettings {
-        slot: settings.slot().clone(),
-        publications: settings.source().publications().to_vec(),
-        outboxes: settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect(),
-        with_outbox,
-        with_checkpoint_table: *settings.checkpoint().store() == settings::Store::Postgres,
-        with_dead_letter_table: settings.dead_letter().is_used_table(),
-        failover: settings.source().is_for_standbys(),
     }
 }
 

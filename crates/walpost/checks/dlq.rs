@@ -61,7 +61,7 @@ impl DlqStatus {
     /// Returns the number of dead letters that are known to be open.
     pub(crate) fn open(&self) -> i64 {
         match self {
-            Self::Open(tally) => tally.summary.letters,
+            Self::Open(tally) => tally.summary.entries,
             Self::NoTable | Self::Unreadable(_) => 0,
         }
     }
@@ -76,7 +76,7 @@ async fn query_topic(settings: &Settings) -> Result<Tally, dlq::Error> {
     let mut counts = DlqCounts::default();
     let mut heads = Heads::default();
     let add = |mut entry: Listed| {
-        summary.letters += 1;
+        summary.entries += 1;
         summary.roots += i64::from(reason_of(&entry) == Reason::Failed);
         summary.marked += i64::from(entry.state != State::Waiting.word());
         summary.oldest = summary.oldest.max(Some(entry.age));
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn only_failed_dead_letters_count_toward_the_flood_limit() {
-        let summary = Summary { letters: 5, roots: 2, ..Summary::default() };
+        let summary = Summary { entries: 5, roots: 2, ..Summary::default() };
         for (limit, is_full) in [(1, true), (2, true), (3, false), (5, false)] {
             let finding = flood_finding(&summary, limit);
             assert_eq!(finding.is_some(), is_full, "{limit}: {finding:?}");

@@ -6,7 +6,7 @@ use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::fill::{self, CommitTimes, Effect, Facts, TableFacts};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
@@ -35,9 +35,9 @@ pub(super) async fn automatic_fill(context: &Context) -> Checked {
     }
     let primary = standby::read(context.sql().await?, context.configured.slot()).await?;
     let Outlook { facts, tables, mut errors } = Outlook::read(context, primary.tracks_commits).await?;
-    for (concern, diagnostic) in fill::plan(&facts, &tables).concerns {
+    for (concern, problem) in fill::plan(&facts, &tables).concerns {
         if concern.prevents_fill(false) {
-            errors.push(Finding::of(Severity::Error, "source.on_slot_lost", diagnostic));
+            errors.push(Finding::of(Severity::Error, "source.on_slot_lost", problem));
         }
     }
     Ok(errors)
@@ -117,7 +117,7 @@ pub(super) async fn forecast(context: &Context) -> Checked {
 async fn try_forecast(context: &Context) -> Checked {
     let source = context.configured.source();
     let primary = standby::read(context.sql().await?, source.slot()).await?;
-    let mut outcomes: Vec<(Diagnostic, Vec<String>)> = Vec::new();
+    let mut outcomes: Vec<(Problem, Vec<String>)> = Vec::new();
     for (host, found) in standbys(context).await? {
         let outcome = match found {
             Ok(standby) => outcome_on(context, standby, primary).await?,
@@ -137,7 +137,7 @@ async fn try_forecast(context: &Context) -> Checked {
         };
         return Ok(vec![Finding::of(Severity::Note, "failover", outcome)]);
     }
-    let note = |(outcome, hosts): (Diagnostic, Vec<String>)| Finding::of(Severity::Note, hosts.join(","), outcome);
+    let note = |(outcome, hosts): (Problem, Vec<String>)| Finding::of(Severity::Note, hosts.join(","), outcome);
     Ok(outcomes.into_iter().map(note).collect())
 }
 
@@ -168,15 +168,15 @@ pub(crate) async fn standbys(context: &Context) -> Result<Vec<(String, Result<Se
     Ok(standbys)
 }
 
-async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Result<Diagnostic, PostgresError> {
+async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Result<Problem, PostgresError> {
     if !standby.is_logical {
         let outcome = "the relay could not run after a failover: wal_level is not logical there";
-        return Ok(Diagnostic::new(codes::FAILOVER_UNSAFE, outcome).hint("set it, and restart"));
+        return Ok(Problem::new(codes::FAILOVER_UNSAFE, outcome).hint("set it, and restart"));
     }
     let hint = match standby.slot {
         SlotCopy::Synchronized => {
             let outcome = "the slot is synchronized, so the relay would resume after a failover";
-            return Ok(Diagnostic::new(codes::FAILOVER_KEEPS_SLOT, outcome));
+            return Ok(Problem::new(codes::FAILOVER_KEEPS_SLOT, outcome));
         }
         SlotCopy::Unmanaged => {
             return Ok(unknown(
@@ -193,7 +193,7 @@ async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Resu
     Ok(without_slot(context, standby.tracks_commits && primary.tracks_commits).await?.hint(hint))
 }
 
-async fn without_slot(context: &Context, tracks_commits: bool) -> Result<Diagnostic, PostgresError> {
+async fn without_slot(context: &Context, tracks_commits: bool) -> Result<Problem, PostgresError> {
     let Outlook { mut facts, tables, errors } = Outlook::read(context, tracks_commits).await?;
     let sql = context.sql().await?;
     if let Some(horizon) = origin::horizon(sql, &context.configured, &context.position().await?.server, None).await? {
@@ -215,20 +215,20 @@ async fn without_slot(context: &Context, tracks_commits: bool) -> Result<Diagnos
     }
     Ok(if !risks.is_empty() {
         let risks = risks.join(" and ");
-        Diagnostic::new(codes::FAILOVER_UNSAFE, format!("a failover would lose the slot, and the fill could {risks}"))
+        Problem::new(codes::FAILOVER_UNSAFE, format!("a failover would lose the slot, and the fill could {risks}"))
             .cause(causes.join(". Also, "))
     } else if facts.is_automatic {
-        Diagnostic::new(codes::FAILOVER_NEEDS_FILL, "the relay would recover the events with a fill")
+        Problem::new(codes::FAILOVER_NEEDS_FILL, "the relay would recover the events with a fill")
     } else {
         let what = format!("you would recover the events with: {}", command("repair --fill"));
-        Diagnostic::new(codes::FAILOVER_NEEDS_FILL, what)
+        Problem::new(codes::FAILOVER_NEEDS_FILL, what)
     })
 }
 
 fn without_code_and_hint(error: &str) -> String {
-    Diagnostic { hint: Hint::default(), ..Diagnostic::parse(codes::POSTGRES_REFUSED, error) }.without_code()
+    Problem { hint: Hint::default(), ..Problem::parse(codes::POSTGRES_REFUSED, error) }.without_code()
 }
 
-fn unknown(reason: &str) -> Diagnostic {
+fn unknown(reason: &str) -> Problem {
     Finding::note(codes::FAILOVER_UNKNOWN, "", "cannot tell what a failover would do", "").because(reason).into()
 }

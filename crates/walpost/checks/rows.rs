@@ -70,7 +70,7 @@ pub(super) async fn event_times(context: &Context) -> Checked {
     let settings = context.expanded().await?;
     let mut findings = Vec::new();
     for outbox in settings.outboxes().iter().filter(|outbox| settings.time_column(&outbox.table).is_none()) {
-        let Some(event_time) = &outbox.router.options().table_field_event_timestamp else { continue };
+        let Some(event_time) = &outbox.router.mapping().timestamp_column else { continue };
         let Some(shape) = table_shape(context.sql().await?, &outbox.table).await? else { continue };
         let insert_time = tables::insert_time_column(&shape);
         let Some(insert_time) =
@@ -111,7 +111,7 @@ pub(super) async fn filters(context: &Context) -> Checked {
     let mut findings = Vec::new();
     for outbox in context.configured.outboxes().iter() {
         let subject = format!("outbox {}", outbox.table);
-        for filter in &outbox.router.extensions().filters {
+        for filter in &outbox.router.mapping().filters {
             let sql = context.sql().await?;
             let name = &filter.name;
             let path = column_path(&outbox.router, name);
@@ -188,7 +188,7 @@ pub(super) async fn deletes(context: &Context) -> Checked {
 
 /// Reports the IDs and numbers that can repeat. Only `check` looks for those that are merely worth a note.
 pub(super) async fn ids(context: &Context) -> Checked {
-    let is_relied_on = context.configured.all_outboxes().iter().any(|outbox| outbox.router.extensions().id_is_unique);
+    let is_relied_on = context.configured.all_outboxes().iter().any(|outbox| outbox.router.mapping().id_is_unique);
     if !is_relied_on && context.user != User::Check {
         return Ok(Vec::new());
     }

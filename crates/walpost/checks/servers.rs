@@ -186,12 +186,11 @@ pub(super) async fn envelopes(context: &Context) -> Checked {
     let settings = &context.configured;
     let mut findings = Vec::new();
     for outbox in settings.all_outboxes().iter().filter(|_| !settings.is_imported) {
-        let options = outbox.router.options();
-        if options.table_fields_additional_placement.iter().all(|placed| !matches!(placed.target, Target::Envelope(_)))
-        {
+        let mapping = outbox.router.mapping();
+        if mapping.placements.iter().all(|placed| !matches!(placed.target, Target::Envelope(_))) {
             continue;
         }
-        let message = if options.table_expand_json_payload {
+        let message = if mapping.expands_payload {
             "the placement `envelope` copies Debezium, which drops a payload's nulls and rounds its long numbers"
         } else {
             "the placement `envelope` copies Debezium, so the payload is not embedded as JSON"

@@ -4,7 +4,7 @@
 //! database, which may be production's.
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 
 use super::{Checkpoint, Command, dlq, import};
 use crate::config::{self, Process};
@@ -49,12 +49,12 @@ pub(super) fn has_doubtful_target(command: &Command) -> bool {
     let hint = format!("give {name} a value, or unset it");
     if effect == Effect::Adds {
         let what = format!("{name} is empty, so the command uses the file's value");
-        output::warning(&Diagnostic::new(codes::CONFIG_VARIABLE_EMPTY, what).hint(hint));
+        output::warning(&Problem::new(codes::CONFIG_VARIABLE_EMPTY, what).hint(hint));
         return false;
     }
-    let refusal = Diagnostic::new(codes::CONFIG_VARIABLE_EMPTY, "nothing was changed")
+    let refusal = Problem::new(codes::CONFIG_VARIABLE_EMPTY, "nothing was changed")
         .cause(format!("{name} is empty, and the file's value may name another database, relay or table than you mean"))
         .hint(hint);
-    output::error_problem(&output::Problem::new("error", refusal));
+    output::error_problem(&output::ProblemLines::new("error", refusal));
     true
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::text::leading_code;
 
@@ -14,7 +14,7 @@ use crate::commands::Outcome;
 use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::operations::checking::trial;
-use crate::output::{self, Problem};
+use crate::output::{self, ProblemLines};
 use crate::runtime::signals::within_deadline;
 use crate::telemetry::{findings, lock_wait, log};
 
@@ -27,16 +27,16 @@ pub(super) fn finish(command: impl Future<Output = Outcome>) -> Exit {
 }
 
 fn print_error(error: &CommandError) {
-    for diagnostic in error.diagnostics() {
-        output::error_problem(&Problem::new("error", diagnostic));
+    for problem in error.problems() {
+        output::error_problem(&ProblemLines::new("error", problem));
     }
 }
 
 /// Logs the error with which the process exits.
 fn log_error(error: &CommandError) {
-    for diagnostic in error.diagnostics() {
-        let message = diagnostic.without_code();
-        tracing::error!(code = diagnostic.code.name(), exit = error.exit.code(), "{message}");
+    for problem in error.problems() {
+        let message = problem.without_code();
+        tracing::error!(code = problem.code.name(), exit = error.exit.code(), "{message}");
     }
 }
 
@@ -175,7 +175,7 @@ fn reported<T>(loaded: Result<T, Error>) -> Option<T> {
                  --layout debezium --url URL > walpost.toml",
                 anyhow::Error::from(error)
             );
-            output::error_problem(&Problem::new("error", Diagnostic::parse(codes::CONFIG_UNREADABLE, &message)));
+            output::error_problem(&ProblemLines::new("error", Problem::parse(codes::CONFIG_UNREADABLE, &message)));
             None
         }
         Err(invalid) => {

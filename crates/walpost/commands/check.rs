@@ -8,7 +8,7 @@ use super::{Outcome, counted};
 use crate::checks::{self, Context, Server, User};
 use crate::config::Settings;
 use crate::exit::Exit;
-use crate::output::{self, Problem};
+use crate::output::{self, ProblemLines};
 use crate::report::problems::{self, Detail};
 use crate::telemetry::findings::severity_name;
 
@@ -72,6 +72,6 @@ pub(crate) async fn check_with(settings: Settings, detail: Detail) -> Outcome {
 
 fn print(findings: &[Finding], severity: Severity, label: &str, detail: Detail) {
     for problem in problems::arrange(findings, severity, detail) {
-        output::report_problem(&Problem::of_lines(0, &problem.lines(label, "check")));
+        output::report_problem(&ProblemLines::of_lines(0, &problem.lines(label, "check")));
     }
 }

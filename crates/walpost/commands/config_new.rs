@@ -24,7 +24,7 @@ mod url;
 
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::{Hint, role_argument};
 use walpost_core::table::TableName;
 use walpost_postgres::ConnectionSettings;
@@ -141,9 +141,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
         complain!("note: {} is the outbox of {}; see `walpost man --read libraries`", facts.name, library.name);
     }
     if let Some(message) = outbox.ignored_meaning(&request) {
-        output::warning(
-            &Diagnostic::new(codes::COLUMN_IGNORED, message).hint("insert such rows only when they are due"),
-        );
+        output::warning(&Problem::new(codes::COLUMN_IGNORED, message).hint("insert such rows only when they are due"));
     }
     if request.is_polling && request.with_backfill {
         complain!("note: poll mode publishes every pending row, so the file needs no backfill");
@@ -245,7 +243,7 @@ async fn try_rows(sql: &sql::Session, text: &str) {
             for finding in findings {
                 // The command has still succeeded, because the file is written.
                 let label = if finding.severity == Severity::Note { "note" } else { "warning" };
-                crate::output::error_problem(&crate::output::Problem::new(label, finding));
+                crate::output::error_problem(&crate::output::ProblemLines::new(label, finding));
             }
         }
         Err(error) => complain!("note: no rows were tried: {error}"),

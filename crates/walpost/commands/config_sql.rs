@@ -1,7 +1,7 @@
 //! `walpost config sql`: prints the setup as one migration.
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::set_up::{self, Caller, Facts, Wanted, script, short_migration};
@@ -51,7 +51,7 @@ fn long(settings: &Settings, wanted: &Wanted) -> Result<String, CommandError> {
         return Err(CommandError::refusal(error));
     }
     for note in &plan.findings {
-        output::error_problem(&output::Problem::new("note", note.clone()));
+        output::error_problem(&output::ProblemLines::new("note", note.clone()));
     }
     Ok(script::migration(&plan, settings.is_polling()))
 }
@@ -61,7 +61,7 @@ fn only_outbox<'a>(settings: &'a Settings, wanted: &Wanted) -> Result<&'a Outbox
     if let Some(outbox) = settings.outboxes().first().filter(|_| wanted.fits_short_migration()) {
         return Ok(outbox);
     }
-    let refusal = Diagnostic::new(codes::USAGE, "the short migration cannot set up this relay")
+    let refusal = Problem::new(codes::USAGE, "the short migration cannot set up this relay")
         .cause("it is for one table in one publication, without partitions, walpost.enqueue or JSON fields")
         .hint(Hint::new("omit --short for the long form, which `walpost man --read migrations` describes"));
     Err(CommandError::because(Exit::Usage, refusal))

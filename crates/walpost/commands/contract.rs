@@ -5,8 +5,8 @@ use std::path::Path;
 use serde::Serialize;
 use walpost_core::codes;
 use walpost_core::diagnostics::code;
-use walpost_core::problem::Diagnostic;
-use walpost_events::contract::{Contracts, Files, Problem, SAMPLES};
+use walpost_core::problem::Problem;
+use walpost_events::contract::{Contracts, FileProblem, Files, SAMPLES};
 
 use super::dlq::printable;
 use super::{Outcome, counted};
@@ -61,17 +61,17 @@ fn compile_released(directory: &Path) -> Result<Contracts, CommandError> {
     })
 }
 
-fn located(directory: &Path, problem: &Problem) -> String {
+fn located(directory: &Path, problem: &FileProblem) -> String {
     printable(&code::in_context(&directory.join(&problem.file).display().to_string(), &problem.message))
 }
 
-fn print(directory: &Path, problem: &Problem, is_json: bool) {
+fn print(directory: &Path, problem: &FileProblem, is_json: bool) {
     if is_json {
         let (code, message) = code::split(&problem.message);
         let file = &directory.join(&problem.file).display().to_string();
         say!("{}", serde_json::to_string(&Line { file, code, message }).unwrap_or_default());
     } else {
-        let error = Diagnostic::parse(codes::CONTRACT_INVALID, &located(directory, problem));
-        output::report_problem(&output::Problem::new("error", error));
+        let error = Problem::parse(codes::CONTRACT_INVALID, &located(directory, problem));
+        output::report_problem(&output::ProblemLines::new("error", error));
     }
 }

@@ -453,7 +453,7 @@ impl Pending<'_> {
 }
 
 fn print_preview(mark: Mark, affected: &[Affected], hints: Vec<Hint>) {
-    let count: i64 = affected.iter().map(|affected| affected.letters).sum();
+    let count: i64 = affected.iter().map(|affected| affected.entries).sum();
     report!("would {}, in {}:", describe_action(mark, count), super::counted(affected.len() as u64, "key"));
     table::affected(affected.get(..PREVIEW_KEYS).unwrap_or(affected)).iter().for_each(|line| say!("{line}"));
     if affected.len() > PREVIEW_KEYS {

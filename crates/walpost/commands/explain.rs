@@ -18,7 +18,7 @@ use resends::Resends;
 use search::Search;
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::pgoutput::Message;
 use walpost_core::router::Input;
@@ -245,7 +245,7 @@ fn as_stored(settings: &Settings, id: &str, has_only_uuids: bool) -> String {
 }
 
 fn event_type(outbox: &Outbox, query: &RowQuery, row: &StoredRow) -> Option<String> {
-    let source = outbox.router.source(&outbox.router.extensions().type_column);
+    let source = outbox.router.source(&outbox.router.mapping().type_column);
     let index = query.table.columns.iter().position(|column| source.column() == Some(&column.name))?;
     let Ok(Message::Insert(insert)) = Message::parse(&row.insert) else { return None };
     Some(label(&source.value(insert.new.cells.get(index)?.bytes()?)?))
@@ -259,7 +259,7 @@ impl<'a> Explainer<'a> {
             Err(error) => CommandError::from(error),
         };
         let what = "using the progress that the relay stored last, so recently published rows count as pending";
-        output::warning(&Diagnostic::new(codes::EXPLAIN_PROGRESS_STORED, what).cause(error.coded_message()));
+        output::warning(&Problem::new(codes::EXPLAIN_PROGRESS_STORED, what).cause(error.coded_message()));
         Ok(Evidence::Progress(slot_copy::last_stored(sql, settings).await?))
     }
 

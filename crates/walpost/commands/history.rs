@@ -1,7 +1,7 @@
 //! `walpost history`: lists the audit trail.
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::own_records::history::{self, Entry};
@@ -44,7 +44,7 @@ pub(crate) async fn history(settings: Settings, options: History) -> Outcome {
 async fn read(settings: &Settings, options: &History) -> Result<Vec<Entry>, SetupError> {
     let sql = connect(settings.connection()).await?;
     if inspect::may_write(&sql, "history").await?.is_none() {
-        let failure = Diagnostic::new(codes::SUPPORT_TABLE_MISSING, "this database has no audit trail")
+        let failure = Problem::new(codes::SUPPORT_TABLE_MISSING, "this database has no audit trail")
             .cause("the table walpost.history does not exist")
             .hint(support::remedy(&sql).await?);
         return Err(CommandError::because(Exit::SourceRefused, failure).into());

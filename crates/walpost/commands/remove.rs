@@ -151,7 +151,7 @@ async fn losses(settings: &Settings, removal: &Removal<'_>, has_slot: bool) -> R
             losses.push(Hint::new(format!("this file lacks the relay's outbox {}", record.columns.table)));
         }
     }
-    losses.extend(watch.dead_letters().await?.diagnostic().map(|open| Hint::new(open.what)));
+    losses.extend(watch.dead_letters().await?.problem().map(|open| Hint::new(open.what)));
     Ok(losses)
 }
 

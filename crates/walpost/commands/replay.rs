@@ -18,7 +18,7 @@ use request::Progress;
 pub(crate) use request::{Replay, Request};
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_core::time::Timestamp;
@@ -190,7 +190,7 @@ async fn send_all(
 fn remaining_records<'a>(spool: &'a mut Spool, progress: &Progress) -> Result<Sorted<'a>, CommandError> {
     let mut records = spool.sorted()?;
     if !records.skip_to(progress.position)? {
-        let failure = Diagnostic::new(codes::REPLAY_NOT_RESUMABLE, "cannot resume, so nothing was sent")
+        let failure = Problem::new(codes::REPLAY_NOT_RESUMABLE, "cannot resume, so nothing was sent")
             .cause("the selected rows do not start with those that this replay has sent")
             .hint("check --key. If rows were pruned or changed, start a new replay");
         return Err(CommandError::because(Exit::Usage, failure));
@@ -201,7 +201,7 @@ fn remaining_records<'a>(spool: &'a mut Spool, progress: &Progress) -> Result<So
 /// Skipping a row would leave a hole in its key's events.
 fn reject_bad_rows(tally: &Tally, request: &Request) -> Result<(), CommandError> {
     let Some(reason) = &tally.first_error else { return Ok(()) };
-    let failure = Diagnostic::new(codes::REPLAY_BAD_ROWS, "the current configuration rejects some rows").cause(reason);
+    let failure = Problem::new(codes::REPLAY_BAD_ROWS, "the current configuration rejects some rows").cause(reason);
     if request.skips_bad {
         output::warning(&failure);
         return Ok(());

@@ -14,7 +14,7 @@ use walpost_core::delivery::resender::Resender;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::port::{Sink as _, Window};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::record::Record;
 use walpost_core::util::backoff::Backoff;
@@ -115,10 +115,10 @@ impl<'a> Sender<'a> {
             if self.resender.has_failed() {
                 self.recover().await?;
             }
-            if let Some(reason) = self.sink.away().filter(|_| was_reachable) {
+            if let Some(reason) = self.sink.outage().filter(|_| was_reachable) {
                 output::error_line(Hint::new("warning: waiting for the sink: ").append(Hint::parse(reason)));
             }
-            was_reachable = self.sink.away().is_none();
+            was_reachable = self.sink.outage().is_none();
         }
     }
 
@@ -138,7 +138,7 @@ impl<'a> Sender<'a> {
         if self.stop.is_asked() {
             return Err(Interruption { exit: Exit::ForcedStop, cause: "a signal stopped it".to_owned() });
         }
-        self.sink.verdict().map_or(Ok(()), |failure| Err(self.interruption(failure)))
+        self.sink.fatal_error().map_or(Ok(()), |failure| Err(self.interruption(failure)))
     }
 
     /// Resets the sink after a failure, and waits before the retry. An outage is retried without limit.
@@ -152,7 +152,7 @@ impl<'a> Sender<'a> {
         {
             let id = EventLabel::default().or(Some(&record)).message_id.unwrap_or_default();
             let what = format!("skipping the event {id:?}");
-            output::warning(&Diagnostic::new(codes::REPLAY_BAD_ROWS, what).cause(failure.reason));
+            output::warning(&Problem::new(codes::REPLAY_BAD_ROWS, what).cause(failure.reason));
             self.skipped += 1;
             return Ok(());
         }

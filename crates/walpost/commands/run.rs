@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch::Sender;
 use tokio::task::{LocalSet, spawn_local};
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::ConnectionSettings;
 
@@ -105,7 +105,7 @@ async fn relay_until(
 /// A script must not take a drain that a signal has ended for a complete one.
 fn ended_by_itself(end: End, exit: Exit) -> Outcome {
     let End::Drained(_) = end else { return Ok(exit) };
-    let failure = Diagnostic::new(codes::STOP_INCOMPLETE, "stopped before the drain had finished");
+    let failure = Problem::new(codes::STOP_INCOMPLETE, "stopped before the drain had finished");
     Err(CommandError::because(Exit::ForcedStop, failure.hint("the next run publishes the rest")))
 }
 

@@ -14,7 +14,7 @@ use table::Tables;
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::record::Record;
 use walpost_core::wal::preview::Preview;
@@ -156,7 +156,7 @@ fn announce(settings: &Settings) {
     complain!("{} waiting for new events of {}; press Ctrl-C to stop", codes::TAILING, settings.outbox_names());
 }
 
-fn may_miss_rows(polled: Polled<'_>) -> Diagnostic {
+fn may_miss_rows(polled: Polled<'_>) -> Problem {
     let what = if polled.options.deletes {
         "a running relay deletes each row that it publishes, so tail misses most of them".to_owned()
     } else {
@@ -165,14 +165,14 @@ fn may_miss_rows(polled: Polled<'_>) -> Diagnostic {
             "tail misses a row that is deleted at once, reuses an ID, or commits after {window} rows with higher IDs"
         )
     };
-    Diagnostic::new(codes::TAIL_MAY_MISS_ROWS, what)
+    Problem::new(codes::TAIL_MAY_MISS_ROWS, what)
 }
 
 fn slot_lost(error: PostgresError) -> SetupError {
     if !matches!(error.class(), Class::Transient | Class::ShuttingDown) {
         return error.into();
     }
-    let failure = Diagnostic::new(codes::TAIL_INTERRUPTED, "lost the temporary slot, so no later event is shown")
+    let failure = Problem::new(codes::TAIL_INTERRUPTED, "lost the temporary slot, so no later event is shown")
         .cause(chain(&error))
         .hint("run the command again. The server also drops the slot if nothing reads the output for a minute");
     CommandError::because(Exit::Unreachable, failure).into()

@@ -39,7 +39,7 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
             timeout(DEAD_LETTER_LIMIT, waiter.watch.dead_letters()).await.ok().and_then(Result::ok).unwrap_or_default()
         }
     };
-    if let Some(failure) = open.diagnostic() {
+    if let Some(failure) = open.problem() {
         let hint = Hint::new("replay or drop the dead letters; to see why they failed, run: ").walpost("dlq list");
         return Err(CommandError::because(Exit::Findings, failure.hint(hint)));
     }

@@ -118,7 +118,6 @@ impl Findings {
 
 /// The reason why a configuration file could not be loaded.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The file cannot be read.
     #[error("[config_unreadable] cannot read the configuration file \"{}\"", .path.display())]

@@ -20,7 +20,6 @@ pub(super) const MAX_TOTAL_BYTES: usize = 64 << 20;
 
 /// The reason why a reference cannot be expanded.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub(super) enum ExpandError {
     /// The environment variable is not set.
     #[error(

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use walpost_core::connect;
-use walpost_core::router::Options;
+use walpost_core::router::Mapping;
 use walpost_core::util::options::KnownOption;
 
 use super::raw::{self, Key, Section};
@@ -129,7 +129,7 @@ fn render_key(page: &mut String, path: &str, key: &Key) {
         let pair = sample.trim_matches(['{', '}', ' ']).replace("\", ", "\"\n");
         line(page, &format!("```toml\n[{full}]\n{pair}\n```"));
         if full == "outbox.router" {
-            render_options(page, Options::known());
+            render_options(page, Mapping::known());
         }
         if full == "outbox.connect" {
             render_options(page, connect::Options::known());

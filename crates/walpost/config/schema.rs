@@ -64,7 +64,7 @@ fn keys(section: &Section) -> Map<String, Json> {
     let describe = |key: &Key| {
         let mut schema = match (section.header, key.name) {
             ("[[outbox]]", "router") => {
-                options(router::Options::known(), router::Options::former().iter().map(|old| (old.name, old.now)))
+                options(router::Mapping::known(), router::Mapping::former().iter().map(|old| (old.name, old.now)))
             }
             ("[[outbox]]", "connect") => {
                 let mut schema = options(connect::Options::known(), []);

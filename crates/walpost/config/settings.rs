@@ -38,8 +38,6 @@ use walpost_postgres::{ConnectionSettings, SlotName, poll};
 
 use super::Omitted;
 pub use super::raw::LogFormat;
-#[doc(hidden)]
-pub use crate::compat::in_config_settings::*;
 
 /// The whole configuration of one relay.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -144,19 +144,18 @@ impl Writer<'_> {
             return Some(value.to_owned());
         }
         let router = &self.outbox.filter(|_| path == "outbox")?.router;
-        let options = router.options();
-        let extensions = router.extensions();
+        let mapping = router.mapping();
         match key {
-            "topic" if !extensions.route_mapping.rejects_unlisted => {
-                let template = options.route_topic_replacement.replace("${routedByValue}", "{route}");
+            "topic" if !mapping.route_mapping.rejects_unlisted => {
+                let template = mapping.topic_replacement.replace("${routedByValue}", "{route}");
                 Some(template.replace("${schema}", "{schema}"))
             }
-            "id_column" => Some(options.table_field_event_id.clone()),
-            "key_column" if !extensions.is_keyless => Some(options.table_field_event_key.clone()),
-            "payload_column" => Some(options.table_field_event_payload.clone()),
-            "route_column" => Some(options.route_by_field.clone()),
-            "type_column" => Some(extensions.type_column.clone()),
-            "headers_column" => extensions.headers_column.clone(),
+            "id_column" => Some(mapping.id_column.clone()),
+            "key_column" if !mapping.is_keyless => Some(mapping.key_column.clone()),
+            "payload_column" => Some(mapping.payload_column.clone()),
+            "route_column" => Some(mapping.route_column.clone()),
+            "type_column" => Some(mapping.type_column.clone()),
+            "headers_column" => mapping.headers_column.clone(),
             _ => None,
         }
     }

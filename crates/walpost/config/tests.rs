@@ -212,7 +212,7 @@ fn expands_references_except_router_groups() {
         text.replace("${SLOT}", "orders").replace("${file:/run/brokers}", "k1:9092,k2:9092").replace("a$$b", "a${B}");
     let literal = parse(&literal, false, &env.with_variable("B", "$b")).unwrap().settings;
     assert_eq!(literal, settings);
-    assert_eq!(settings.outboxes()[0].router.options().route_topic_replacement, "x.${routedByValue}");
+    assert_eq!(settings.outboxes()[0].router.mapping().topic_replacement, "x.${routedByValue}");
 }
 
 #[test]

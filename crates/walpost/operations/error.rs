@@ -19,7 +19,7 @@ pub enum SetupError {
     /// The checkpoint store is unreachable or rejected a request.
     Checkpoint(CheckpointError),
     /// The DLQ store is unreachable or rejected a request.
-    Letters(DlqError),
+    Dlq(DlqError),
     /// A problem that the operator must fix prevents the setup.
     Refused(CommandError),
 }
@@ -38,7 +38,7 @@ impl From<CheckpointError> for SetupError {
 
 impl From<DlqError> for SetupError {
     fn from(error: DlqError) -> Self {
-        Self::Letters(error)
+        Self::Dlq(error)
     }
 }
 
@@ -78,7 +78,7 @@ impl From<SetupError> for CommandError {
         match error {
             SetupError::Postgres(error) => error.into(),
             SetupError::Checkpoint(error) => error.into(),
-            SetupError::Letters(error) => error.into(),
+            SetupError::Dlq(error) => error.into(),
             SetupError::Refused(error) => error,
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::table::TableName;
@@ -142,7 +142,7 @@ impl Entry {
 fn warn_if_unrecorded(id: i64, result: Result<(), PostgresError>) {
     if let Err(error) = result {
         let what = format!("entry {id} of walpost.history lacks the result of this operation");
-        output::warning(&Diagnostic::new(codes::HISTORY_NOT_RECORDED, what).cause(chain(&error)));
+        output::warning(&Problem::new(codes::HISTORY_NOT_RECORDED, what).cause(chain(&error)));
     }
 }
 
@@ -192,8 +192,8 @@ fn backfill_subject(backfill: &Backfill) -> String {
     }
 }
 
-fn not_recorded() -> Diagnostic {
-    Diagnostic::new(codes::HISTORY_NOT_RECORDED, "cannot record this operation in walpost.history")
+fn not_recorded() -> Problem {
+    Problem::new(codes::HISTORY_NOT_RECORDED, "cannot record this operation in walpost.history")
 }
 
 /// Replaces a key wherever it is not part of a longer word.

@@ -9,7 +9,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_postgres::admin::inspect::describe_processes;
 use walpost_postgres::client::error::Class;
 use walpost_postgres::client::{long_reads, sql};
@@ -66,9 +66,9 @@ pub(crate) async fn end_all(connection: &ConnectionSettings) -> Result<bool, Pos
     long_reads::end_all(&sql::Session::connect(connection, STATEMENT_TIMEOUT).await?).await
 }
 
-fn yielded(pid: i32) -> Diagnostic {
+fn yielded(pid: i32) -> Problem {
     let cause = format!("{} was waiting for a lock, and writers would wait behind it", describe_processes(&[pid]));
-    Diagnostic::new(codes::READ_YIELDED, "stopped reading the outbox").cause(cause)
+    Problem::new(codes::READ_YIELDED, "stopped reading the outbox").cause(cause)
 }
 
 /// Watches the reads until the result is dropped and the running check has finished.
@@ -143,7 +143,7 @@ async fn watch_from(
     }
 }
 
-fn unwatched(error: &PostgresError) -> Diagnostic {
-    Diagnostic::new(codes::READ_UNWATCHED, "a migration of the outbox would now block its writers until this read ends")
+fn unwatched(error: &PostgresError) -> Problem {
+    Problem::new(codes::READ_UNWATCHED, "a migration of the outbox would now block its writers until this read ends")
         .cause(format!("the session that watches for it fails: {}", chain(error)))
 }

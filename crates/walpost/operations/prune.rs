@@ -21,7 +21,7 @@ pub(crate) use unproven_rows::unproven_hint;
 use walpost_core::codes;
 use walpost_core::continuity::OpenGap;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::{Hint, role_argument};
 use walpost_core::router::outbox::Outbox;
@@ -124,13 +124,13 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
         match open(sql, settings, outbox, &publications, request).await {
             Err(SetupError::Postgres(error)) => return Err(error),
             opened => {
-                problems.extend(opened.err().into_iter().flat_map(|error| CommandError::from(error).diagnostics()));
+                problems.extend(opened.err().into_iter().flat_map(|error| CommandError::from(error).problems()));
             }
         }
     }
     if !settings.source().may_create() && !RelayTable::Coverage.is_usable(sql).await? {
         let what = "the role cannot read and write walpost.coverage";
-        problems.push(Diagnostic::new(codes::PRUNE_UNPROVEN, what).hint(set_up_hint(settings)));
+        problems.push(Problem::new(codes::PRUNE_UNPROVEN, what).hint(set_up_hint(settings)));
     }
     Ok(problems.into_iter().map(|problem| Finding::of(Severity::Warning, "retention", problem)).collect())
 }
@@ -240,8 +240,7 @@ async fn require_delete(sql: &sql::Session, settings: &Settings, outbox: &Outbox
         None => Hint::as_owner(format!("init --with-prune --grant-to {}", role_argument(&role))),
     };
     let what = format!("the role cannot delete the rows of {}", outbox.table);
-    Err(CommandError::because(Exit::SourceRefused, Diagnostic::new(codes::OUTBOX_DELETE_DENIED, what).hint(hint))
-        .into())
+    Err(CommandError::because(Exit::SourceRefused, Problem::new(codes::OUTBOX_DELETE_DENIED, what).hint(hint)).into())
 }
 
 fn cascade_error(table: &TableName) -> SetupError {

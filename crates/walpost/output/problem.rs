@@ -1,7 +1,7 @@
 //! Lays out a problem on labelled lines: what is wrong, each cause, and the next step.
 
 use serde::{Deserialize, Serialize};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::{Hint, Part};
 use walpost_core::problem::text::causes;
 
@@ -18,8 +18,8 @@ impl Line {
     }
 
     /// Returns the lines for what is wrong, each cause, and the next step.
-    pub(crate) fn of_problem(label: &str, diagnostic: impl Into<Diagnostic>) -> Vec<Self> {
-        let Diagnostic { code, what, cause, hint } = diagnostic.into();
+    pub(crate) fn of_problem(label: &str, problem: impl Into<Problem>) -> Vec<Self> {
+        let Problem { code, what, cause, hint } = problem.into();
         let mut lines = vec![Self::new(label, format!("{code} {what}"))];
         for cause in cause.iter().flat_map(|cause| causes(cause)) {
             lines.push(Self::new("cause", cause));
@@ -33,15 +33,15 @@ impl Line {
 
 /// The labelled lines of one problem. Its commands stay whole when a terminal wraps it.
 #[derive(Debug, Clone)]
-pub(crate) struct Problem {
+pub(crate) struct ProblemLines {
     pub(super) text: Hint,
     /// The column in which the text of each line starts. With 0, it follows the label.
     column: usize,
 }
 
-impl Problem {
-    pub(crate) fn new(label: &str, diagnostic: impl Into<Diagnostic>) -> Self {
-        Self::of_lines(0, &Line::of_problem(label, diagnostic))
+impl ProblemLines {
+    pub(crate) fn new(label: &str, problem: impl Into<Problem>) -> Self {
+        Self::of_lines(0, &Line::of_problem(label, problem))
     }
 
     pub(crate) fn of_lines(column: usize, lines: &[Line]) -> Self {
@@ -78,21 +78,21 @@ mod tests {
 
     #[test]
     fn separators_stay_in_their_part() {
-        let failure = Diagnostic::new(codes::USAGE, "cannot read a; b: c").cause("d; e").hint("f");
+        let failure = Problem::new(codes::USAGE, "cannot read a; b: c").cause("d; e").hint("f");
         let expected = "error: [usage] cannot read a; b: c\ncause: d; e\nhint: f";
-        assert_eq!(Problem::new("error", failure).text.to_string(), expected);
+        assert_eq!(ProblemLines::new("error", failure).text.to_string(), expected);
     }
 
     #[test]
     fn each_line_has_at_most_one_code() {
-        let failure = Diagnostic::new(codes::ROWS_HELD, "a").cause("[sink_stalled] b: [topic_missing] c");
+        let failure = Problem::new(codes::ROWS_HELD, "a").cause("[sink_stalled] b: [topic_missing] c");
         let expected = "problem:  [rows_held] a\ncause:    [sink_stalled] b\ncause:    [topic_missing] c";
-        assert_eq!(Problem::of_lines(10, &Line::of_problem("problem", failure)).text.to_string(), expected);
+        assert_eq!(ProblemLines::of_lines(10, &Line::of_problem("problem", failure)).text.to_string(), expected);
     }
 
     #[test]
     fn value_cannot_imitate_a_line() {
-        let failure = Diagnostic::new(codes::USAGE, "a\nhint: b");
-        assert_eq!(Problem::new("error", failure).text.to_string(), "error: [usage] a\n  hint: b");
+        let failure = Problem::new(codes::USAGE, "a\nhint: b");
+        assert_eq!(ProblemLines::new("error", failure).text.to_string(), "error: [usage] a\n  hint: b");
     }
 }

@@ -66,14 +66,14 @@ pub(crate) enum Detail {
 
 /// A finding, and those that are listed with it.
 #[derive(Debug)]
-pub(crate) struct Problem<'a> {
+pub(crate) struct ProblemGroup<'a> {
     pub(crate) finding: &'a Finding,
     effects: Vec<&'a Finding>,
     /// The subjects of the findings that say the same.
     others: Vec<String>,
 }
 
-impl Problem<'_> {
+impl ProblemGroup<'_> {
     /// Returns its lines. `command` is the one whose `--verbose` lists each of the others.
     pub(crate) fn lines(&self, label: &str, command: &str) -> Vec<Line> {
         let mut lines = Line::of_problem(label, self.finding.clone());
@@ -93,7 +93,7 @@ impl Problem<'_> {
 }
 
 /// Returns the problems of one severity, each with its effects.
-pub(crate) fn arrange(findings: &[Finding], severity: Severity, detail: Detail) -> Vec<Problem<'_>> {
+pub(crate) fn arrange(findings: &[Finding], severity: Severity, detail: Detail) -> Vec<ProblemGroup<'_>> {
     let causes: Vec<Option<&Finding>> = findings.iter().map(|finding| first_cause(findings, finding)).collect();
     let mut problems = Vec::new();
     for (finding, cause) in findings.iter().zip(&causes) {
@@ -106,13 +106,13 @@ pub(crate) fn arrange(findings: &[Finding], severity: Severity, detail: Detail) 
                 effects.push(effect);
             }
         }
-        problems.push(Problem { finding, effects, others: Vec::new() });
+        problems.push(ProblemGroup { finding, effects, others: Vec::new() });
     }
     if detail == Detail::Full { problems } else { without_repeats(problems) }
 }
 
 /// Keeps the problems of the first subject that has each gist, and only the names of the other subjects.
-fn without_repeats(problems: Vec<Problem<'_>>) -> Vec<Problem<'_>> {
+fn without_repeats(problems: Vec<ProblemGroup<'_>>) -> Vec<ProblemGroup<'_>> {
     let gists: Vec<String> = problems.iter().map(|problem| repeats::gist(problem.finding)).collect();
     let mut subjects: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (problem, gist) in problems.iter().zip(&gists) {
@@ -127,17 +127,17 @@ fn without_repeats(problems: Vec<Problem<'_>>) -> Vec<Problem<'_>> {
         if subjects.len() < MIN_REPEATS {
             kept.push(problem);
         } else if subjects[0] == problem.finding.subject {
-            kept.push(Problem { others: subjects[1..].to_vec(), ..problem });
+            kept.push(ProblemGroup { others: subjects[1..].to_vec(), ..problem });
         }
     }
     kept
 }
 
 /// Prints findings that `walpost check` reports too, for a command without `--verbose`.
-pub(crate) fn print(findings: &[Finding], label: &str, print_problem: fn(&output::Problem)) {
-    let alone = |finding| Problem { finding, effects: Vec::new(), others: Vec::new() };
+pub(crate) fn print(findings: &[Finding], label: &str, print_problem: fn(&output::ProblemLines)) {
+    let alone = |finding| ProblemGroup { finding, effects: Vec::new(), others: Vec::new() };
     for problem in without_repeats(findings.iter().map(alone).collect()) {
-        print_problem(&output::Problem::of_lines(0, &problem.lines(label, "check")));
+        print_problem(&output::ProblemLines::of_lines(0, &problem.lines(label, "check")));
     }
 }
 
@@ -205,7 +205,7 @@ mod tests {
     fn text(findings: &[Finding], detail: Detail) -> String {
         let problems = arrange(findings, Severity::Error, detail);
         let lines = Vec::from_iter(problems.iter().flat_map(|problem| problem.lines("error", "check")));
-        output::Problem::of_lines(0, &lines).into_text().to_string()
+        output::ProblemLines::of_lines(0, &lines).into_text().to_string()
     }
 
     #[test]

@@ -22,7 +22,7 @@ const OTHER_INSTANCE_PAUSE: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// Fails if a server is unreachable or the plan cannot be applied. The caller decides whether to retry.
-pub async fn create(settings: &Settings) -> Result<(), SetupError> {
+pub(crate) async fn create(settings: &Settings) -> Result<(), SetupError> {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     wait_for_other_instance(&sql, settings).await;
     let mut preparation =

@@ -38,7 +38,7 @@ pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), Co
 }
 
 pub(super) fn has_open(status: &SharedStatus) -> bool {
-    status.lock().letters.as_ref().is_some_and(|dlq| dlq.open > 0)
+    status.lock().dlq.as_ref().is_some_and(|dlq| dlq.open > 0)
 }
 
 pub(super) fn oldest_open() -> Filter {

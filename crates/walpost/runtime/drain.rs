@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::log_finding;
 use walpost_core::protocol::lsn::Lsn;
@@ -47,7 +47,7 @@ impl Patience {
     fn follow(&mut self, status: &SharedStatus, may_be_idle: bool) {
         let snapshot = status.lock();
         let counters = &snapshot.totals.counters;
-        let settled = snapshot.totals.delivered + counters.set_aside + counters.parked + counters.given_up;
+        let settled = snapshot.totals.delivered + counters.failed + counters.parked + counters.given_up;
         let is_idle = snapshot.link.as_ref().is_some_and(|stream| stream.view.oldest_unsettled.is_none());
         if std::mem::replace(&mut self.settled, settled) != settled || (is_idle && may_be_idle) {
             self.renew();
@@ -61,7 +61,7 @@ impl Patience {
         }
         let what = format!("delivery has made no progress for {} s", self.limit.as_secs());
         let failure =
-            Diagnostic::new(codes::EVENTS_UNSETTLED, what).cause(cause()).hint("the next run publishes the rest");
+            Problem::new(codes::EVENTS_UNSETTLED, what).cause(cause()).hint("the next run publishes the rest");
         Err(CommandError::because(Exit::ForcedStop, failure))
     }
 }
@@ -201,7 +201,7 @@ impl Drain {
                 log_finding!(&finding);
             }
         }
-        if let Some(warning) = self.open.diagnostic() {
+        if let Some(warning) = self.open.problem() {
             events::warning(
                 &warning.hint(Hint::new("replay or drop the dead letters; to list them, run: ").walpost("dlq list")),
             );

@@ -28,7 +28,7 @@ use tokio::time::{Sleep, sleep_until};
 use walpost_core::diagnostics::failure::Failure;
 use walpost_core::port::{Source, Ticket, TransactionalSink, Window};
 use walpost_core::protocol::frame::Frame;
-use walpost_core::wal::session::options::Options;
+use walpost_core::wal::session::Start;
 use walpost_core::wal::session::{Cause, End, Session};
 
 use crate::runtime::signals;
@@ -43,7 +43,7 @@ pub struct Driven<E> {
     /// The error that ended the source, if it failed.
     pub source_error: Option<E>,
     /// The sink's fatal error, if the sink reported one before any record failed.
-    pub sink_verdict: Option<Failure>,
+    pub sink_error: Option<Failure>,
 }
 
 /// Inputs from outside the session, and the recorder for its status.
@@ -67,35 +67,15 @@ pub struct Workers {
     pub describer: Describer,
     /// Writes dead letters, if the policy uses a DLQ. If the sink writes them in its own transactions, this worker only
     /// polls for marked entries.
-    pub letters: Option<DlqWriter>,
+    pub dlq_writer: Option<DlqWriter>,
 }
 
 impl Workers {
-    /// Adds what the DLQ store has found with its inventory to the options of a session.
-    pub(crate) fn complete(&self, options: Options) -> Options {
-        let Some(writer) = &self.letters else { return options };
-        Options { dlq_table_names: writer.table_names.clone(), deferral: writer.deferral.clone(), ..options }
+    /// Adds what the DLQ store has found with its inventory to the start of a session.
+    pub(crate) fn complete(&self, start: Start) -> Start {
+        let Some(writer) = &self.dlq_writer else { return start };
+        Start { dlq_table_names: writer.table_names.clone(), deferral: writer.deferral.clone(), ..start }
     }
-}
-
-/// Drives a session to its end.
-pub async fn drive<S, K, Stop, Gone>(
-    session: &mut Session,
-    source: S,
-    sink: &mut K,
-    workers: Workers,
-    signals: Signals<'_, Stop, Gone>,
-    clock: Clock,
-) -> Driven<S::Error>
-where
-    S: Source,
-    K: TransactionalSink,
-    Stop: Future<Output = ()>,
-    Gone: Future<Output = ()>,
-{
-    session.follow_renames();
-    let limits = SinkLimits { room: || Window::UNLIMITED, stop: None, may_drain: |_| false };
-    drive_within(session, source, sink, workers, signals, clock, limits).await
 }
 
 /// What restricts a session's sink from outside.
@@ -110,8 +90,8 @@ pub(crate) struct SinkLimits<Room, E> {
     pub(crate) may_drain: fn(&E) -> bool,
 }
 
-/// Like [`drive`], for a session that was created with its options.
-pub(crate) async fn drive_within<S, K, Stop, Gone>(
+/// Drives a session to its end.
+pub(crate) async fn drive<S, K, Stop, Gone>(
     session: &mut Session,
     source: S,
     sink: &mut K,
@@ -140,7 +120,7 @@ where
         sink_error: None,
         checkpointer: workers.checkpointer,
         describer: workers.describer,
-        dlq_writer: workers.letters,
+        dlq_writer: workers.dlq_writer,
         recorder,
         clock,
         batch: Vec::new(),
@@ -224,17 +204,17 @@ impl<S: Source> Driver<'_, S> {
             if self.is_stopping {
                 sink.begin_drain();
             }
-            if sink.away().is_some() {
+            if sink.outage().is_some() {
                 self.session.note_outage();
             }
-            self.recorder.sink_unreachable(sink.away());
+            self.recorder.sink_unreachable(sink.outage());
             self.record_unreadable_requests();
             self.recorder.turn(self.session, self.clock.now());
             tokio::select! {
                 report = self.next_report(&mut inputs) => self.handle(report),
                 () = signals::until_stop(stop.as_ref(), sink.next_deliveries(&mut deliveries)) => {
                     self.apply_reports(&mut deliveries);
-                    self.stop_on_fatal_error(sink.verdict());
+                    self.stop_on_fatal_error(sink.fatal_error());
                 }
             }
         }
@@ -296,7 +276,7 @@ impl<S: Source> Driver<'_, S> {
         {
             source.finish().await;
         }
-        Driven { end, source_error: self.source_error, sink_verdict: self.sink_error }
+        Driven { end, source_error: self.source_error, sink_error: self.sink_error }
     }
 }
 

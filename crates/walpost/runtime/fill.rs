@@ -300,7 +300,7 @@ impl Filling<'_> {
 
     /// Returns the policy for rows that cannot be published.
     fn dlq_policy(&self) -> Policy {
-        let policy = self.settings.session().poison;
+        let policy = self.settings.session().dlq_policy;
         // With `--skip-bad`, a bad row must end the session so that it is skipped, not moved to the DLQ.
         let on_bad_row = if self.request.skips_bad { OnBadRow::Stop } else { policy.on_bad_row };
         Policy { on_bad_row, ..policy }
@@ -309,7 +309,8 @@ impl Filling<'_> {
     /// Opens the DLQ store and reads its inventory, if the fill needs it. Parked keys stay parked even with
     /// `--skip-bad`.
     async fn open_dlq(&self) -> Result<Option<(AnyDlq, Inventory)>, CommandError> {
-        let parks = self.settings.session().poison.on_bad_row == OnBadRow::Park || self.settings.dead_letter().defers;
+        let parks =
+            self.settings.session().dlq_policy.on_bad_row == OnBadRow::Park || self.settings.dead_letter().defers;
         if !parks && !self.dlq_policy().needs_store() {
             return Ok(None);
         }
@@ -422,12 +423,12 @@ impl Filling<'_> {
             tracing::error!(code = "fill_row_skipped", reason, "skipping a row that cannot be published");
             self.skipped.insert(identity);
             self.reset().await?;
-            let first = end.first_owed.unwrap_or(identity);
+            let first = end.first_pending.unwrap_or(identity);
             start = session::Start {
                 position: first.commit_lsn,
                 checkpointed: first.commit_lsn,
                 commit_time: last,
-                first_owed: Some(first),
+                first_pending: Some(first),
                 settled_ahead: Arc::clone(&end.settled_ahead),
                 first_ticket: end.next_ticket,
                 ..start
@@ -444,14 +445,13 @@ impl Filling<'_> {
         let table_rows = self.rows(held, start.position);
         let workers = self.workers(&mut start).await?;
         let outboxes = self.settings.outboxes().clone();
-        let options = workers.complete(self.settings.session_options());
-        let mut session =
-            Session::with_options(self.session_settings(), options, outboxes, start, self.status.clock().now());
+        let start = workers.complete(start);
+        let mut session = Session::new(self.session_settings(), outboxes, start, self.status.clock().now());
         let server_gone = async { drop(self.lock.lost().await) };
         let context = Context { settings: &self.settings, status: self.status, stop: self.stop.clone(), server_gone };
         let (driven, _) = table_session::publish(&mut session, table_rows, &mut self.sink, workers, context).await;
         self.count += session.counters().events.saturating_sub(u64::try_from(driven.end.unsettled).unwrap_or(u64::MAX));
-        if let Some(failure) = driven.sink_verdict {
+        if let Some(failure) = driven.sink_error {
             return Err(CommandError::with_message(self.sink.exit(), failure.reason));
         }
         Ok((driven.end, driven.source_error))
@@ -462,9 +462,9 @@ impl Filling<'_> {
     fn session_settings(&self) -> session::Settings {
         let configured = table_session::session_settings(&self.settings);
         session::Settings {
-            poison: self.dlq_policy(),
+            dlq_policy: self.dlq_policy(),
             feedback: feedback::Settings { checkpoint_interval: PROGRESS_INTERVAL, ..configured.feedback },
-            grouping: None,
+            transactions: None,
             ..configured
         }
     }
@@ -487,7 +487,7 @@ impl Filling<'_> {
                 tracing::info!(code = "fill_progress", until = time.to_rfc3339(), "filling");
             }
         });
-        Ok(Workers { checkpointer, describer, letters: dlq_writer })
+        Ok(Workers { checkpointer, describer, dlq_writer: dlq_writer })
     }
 
     /// Returns the error for a session that ended early.

@@ -82,7 +82,7 @@ fn measure(settings: &Settings, status: &SharedStatus) -> Option<(Assessment, Mo
     if settings.is_polling() {
         let (rows, at) = status.measurements().pending_rows.filter(|(_, at)| now.since(*at) < COUNT_STALE_AFTER)?;
         // Rows that are parked behind a failed row fill the table too.
-        let blocked = status.lock().letters.as_ref().map_or(0, |dlq| dlq.open);
+        let blocked = status.lock().dlq.as_ref().map_or(0, |dlq| dlq.open);
         return Some((Assessment::of_rows(settings.guard(), rows + blocked)?, at));
     }
     let (usage, at) = status.lock().server.usage.clone().filter(|(_, at)| now.since(*at) < STALE_AFTER)?;

@@ -76,7 +76,7 @@ pub(crate) async fn run(
         stop_by: None,
     };
     let outcome = driver.run(sink).await;
-    let dead_letters = driver.reporter.recorder.status().lock().letters.as_ref().map_or(0, |dlq| dlq.open);
+    let dead_letters = driver.reporter.recorder.status().lock().dlq.as_ref().map_or(0, |dlq| dlq.open);
     events::open_dead_letters(dead_letters);
     driver.reporter.recorder.stopping();
     if let Ok(Err(error)) = timeout(LEAVE_TIMEOUT, driver.database.leave()).await {
@@ -151,15 +151,15 @@ impl Driver {
         let mut deliveries: Vec<Delivery> = Vec::new();
         let stop = self.stop.clone();
         loop {
-            if let Some(failure) = sink.verdict() {
+            if let Some(failure) = sink.fatal_error() {
                 return Err(CommandError::because(sink.exit(), failure));
             }
             if stop.is_asked() {
                 self.poller.stop();
                 sink.begin_drain();
             }
-            self.poller.set_sink_reachable(sink.away().is_none());
-            self.reporter.recorder.sink_unreachable(sink.away());
+            self.poller.set_sink_reachable(sink.outage().is_none());
+            self.reporter.recorder.sink_unreachable(sink.outage());
             self.publish(sink);
             if self.poller.take_reset(self.clock.now()) && self.reset(sink).await {
                 continue;

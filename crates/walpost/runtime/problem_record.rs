@@ -11,7 +11,7 @@ use walpost_core::problem::finding::Finding;
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
-use crate::operations::monitoring::relay_problems::{self, Problem, Record};
+use crate::operations::monitoring::relay_problems::{self, Record, StoredProblem};
 use crate::telemetry::closed_route::quoted_topic;
 use crate::telemetry::health::{Limits, delivery_problems};
 use crate::telemetry::status::SharedStatus;
@@ -34,7 +34,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         seen = current(&settings, &status, &before);
         let problems = Vec::from_iter(seen.iter().filter(|problem| before.contains(problem)).cloned());
         // The record of another walsender says nothing any more.
-        let valid: &[Problem] = if stored.walsender == walsender { &stored.problems } else { &[] };
+        let valid: &[StoredProblem] = if stored.walsender == walsender { &stored.problems } else { &[] };
         let is_settled = problems.len() == seen.len();
         if problems == valid || !is_settled || Instant::now() < next_write_at || status.lock().link.is_none() {
             continue;
@@ -52,7 +52,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
 
 /// Returns the problems. Those that were known `before` keep their start and their topic, which the failures of several
 /// topics would otherwise change all the time.
-fn current(settings: &Settings, status: &SharedStatus, before: &[Problem]) -> Vec<Problem> {
+fn current(settings: &Settings, status: &SharedStatus, before: &[StoredProblem]) -> Vec<StoredProblem> {
     let mut findings = delivery_problems(&status.read(), status.clock().now(), Limits::of(settings));
     let explains_stall = |finding: &Finding| {
         finding.is_error() && [codes::KAFKA_BROKER_UNREACHABLE, codes::TOPIC_TOO_FEW_REPLICAS].contains(&finding.code)
@@ -71,7 +71,7 @@ fn current(settings: &Settings, status: &SharedStatus, before: &[Problem]) -> Ve
             Some(known) if known.cause == cause => known.clone(),
             _ => {
                 let since = same_code.map_or_else(|| wall_clock().postgres_micros(), |known| known.since);
-                Problem { code, cause, topic: topic_of(finding, status), since }
+                StoredProblem { code, cause, topic: topic_of(finding, status), since }
             }
         };
         problems.push(problem);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::time::Timestamp;
 
@@ -52,7 +52,7 @@ pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), Co
 async fn round(settings: &Settings, interval: Duration, unrepaired: &mut Unrepaired) -> Reconciliation {
     let compared = long_reads::yielding(settings.connection(), compare_window(settings, interval, unrepaired)).await;
     let (counts, problem) = compared.map_err(CommandError::from).unwrap_or_else(|error| {
-        let failure = Diagnostic::new(codes::RECONCILE_FAILED, "cannot compare the outbox with the topics");
+        let failure = Problem::new(codes::RECONCILE_FAILED, "cannot compare the outbox with the topics");
         (Vec::new(), Some(failure.cause(error.coded_message())))
     });
     if let Some(problem) = &problem {
@@ -66,7 +66,7 @@ async fn compare_window(
     settings: &Settings,
     interval: Duration,
     unrepaired: &mut Unrepaired,
-) -> Result<(Vec<(String, u64)>, Option<Diagnostic>), SetupError> {
+) -> Result<(Vec<(String, u64)>, Option<Problem>), SetupError> {
     unrepaired.load(settings).await?;
     let since = unrepaired.widen(wall_clock().before(settings.reconcile().window));
     let options = Reconcile {
@@ -104,33 +104,32 @@ async fn compare_window(
 }
 
 /// Reports the missing events that `walpost reconcile` can no longer list.
-fn removed_rows(comparison: &Comparison, unrepaired: &Unrepaired) -> Option<Diagnostic> {
+fn removed_rows(comparison: &Comparison, unrepaired: &Unrepaired) -> Option<Problem> {
     let first = comparison.not_found.first()?;
     let accept = match unrepaired.entry {
         Some(id) => format!("run: DELETE FROM walpost.history WHERE id = {id}"),
         None => "restart the relay".to_owned(),
     };
-    let problem = Diagnostic::new(codes::RECONCILE_DIFFERS, "the rows of missing events have been removed")
+    let problem = Problem::new(codes::RECONCILE_DIFFERS, "the rows of missing events have been removed")
         .cause(format!("{} missing, such as the ID {first:?}", comparison.not_found.len()))
         .hint(format!("if they were archived, replay them from there. To accept the loss, {accept}"));
     Some(problem)
 }
 
 /// Reports a prune that has removed rows since the previous comparison, and left none.
-async fn pruned_too_soon(comparison: &Comparison, interval: Duration) -> Result<Option<Diagnostic>, SetupError> {
+async fn pruned_too_soon(comparison: &Comparison, interval: Duration) -> Result<Option<Problem>, SetupError> {
     for outbox in comparison.settings.outboxes().iter() {
         if history::pruned_before(&comparison.sql, &outbox.table).await? > Some(wall_clock().before(interval)) {
-            let problem =
-                Diagnostic::new(codes::RECONCILE_NOTHING_COMPARED, "the reconciliation had no rows to compare")
-                    .cause(format!("a prune removes the rows of {} before they are compared", outbox.table))
-                    .hint("keep the rows for longer than reconcile.interval_ms");
+            let problem = Problem::new(codes::RECONCILE_NOTHING_COMPARED, "the reconciliation had no rows to compare")
+                .cause(format!("a prune removes the rows of {} before they are compared", outbox.table))
+                .hint("keep the rows for longer than reconcile.interval_ms");
             return Ok(Some(problem));
         }
     }
     Ok(None)
 }
 
-fn differences(settings: &Settings, report: &Report, since: Timestamp) -> Option<Diagnostic> {
+fn differences(settings: &Settings, report: &Report, since: Timestamp) -> Option<Problem> {
     let mut found = Vec::new();
     for (name, count, is_difference) in report.results() {
         if is_difference && count > 0 && !settings.reconcile().ignored.contains(&name) {
@@ -142,7 +141,7 @@ fn differences(settings: &Settings, report: &Report, since: Timestamp) -> Option
         0 => "",
         _ => "; the events of pruned rows count as unknown, unless reconcile.ignore lists that result",
     };
-    let problem = Diagnostic::new(codes::RECONCILE_DIFFERS, "the topics differ from the outbox")
+    let problem = Problem::new(codes::RECONCILE_DIFFERS, "the topics differ from the outbox")
         .cause(found.join(", ") + pruned)
         .hint(Hint::new("to list the events, run: ").walpost(format!("reconcile --since {since}")));
     (!found.is_empty()).then_some(problem)

@@ -24,7 +24,7 @@ use walpost_postgres::snapshot::Rows;
 
 use crate::config::Settings;
 use crate::operations::long_reads;
-use crate::runtime::driver::{Checkpointer, Driven, Signals, SinkLimits, Workers, drive_within};
+use crate::runtime::driver::{Checkpointer, Driven, Signals, SinkLimits, Workers, drive};
 use crate::runtime::signals::Stop;
 use crate::telemetry::health::Limits;
 use crate::telemetry::recorder::Recorder;
@@ -83,7 +83,7 @@ pub(crate) async fn publish(
     let mut recorder = Recorder::new(status.clone());
     let signals = Signals { stop, server_gone, recorder: &mut recorder };
     let driven = tokio::select! {
-        driven = drive_within(session, rows, sink, workers, signals, status.clock(), sink_limits) => driven,
+        driven = drive(session, rows, sink, workers, signals, status.clock(), sink_limits) => driven,
         never = stall::tell(status.clone(), limits(settings)) => match never {},
         never = end_stalled_read(settings, status) => match never {},
     };
@@ -98,7 +98,7 @@ async fn end_stalled_read(settings: &Settings, status: &SharedStatus) -> Infalli
     loop {
         sleep(STALL_LIMIT).await;
         let snapshot = status.read();
-        let waiting = snapshot.last.filter(|view| view.owed.records > 0 || !view.wants_frames);
+        let waiting = snapshot.last.filter(|view| view.pending.records > 0 || !view.wants_frames);
         let progress = waiting.map(|view| (snapshot.totals.delivered, view.counters.events));
         let is_stalled = progress.is_some() && before == progress;
         before = progress;

@@ -5,14 +5,14 @@
 
 use walpost_core::codes;
 use walpost_core::dlq::deferral;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::{Finding, TopicId};
 use walpost_core::problem::hint::{Hint, Part};
 
 /// Gives a finding the cause and the next step from a record's reason. `outcome` says what happens once a topic is
 /// open. Other reasons offer several steps, of which only some have that outcome.
 pub(crate) fn explain(finding: Finding, reason: &str, outcome: &str) -> Finding {
-    let Diagnostic { code, hint, .. } = Diagnostic::parse(codes::DESTINATION_ROUTE_CLOSED, reason);
+    let Problem { code, hint, .. } = Problem::parse(codes::DESTINATION_ROUTE_CLOSED, reason);
     let command = hint.parts().iter().find_map(|part| match part {
         Part::Shell(command) => Some(command),
         _ => None,

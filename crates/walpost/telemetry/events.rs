@@ -8,10 +8,9 @@ use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::Failure;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::port::Refusal;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding, raise};
@@ -26,7 +25,6 @@ use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{End, Notice, Session};
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::inspect::LateMember;
-use walpost_postgres::admin::preflight::Change;
 use walpost_postgres::own_records::publisher::Predecessor;
 
 use super::event_log;
@@ -42,13 +40,13 @@ pub fn with_remedy(message: &str, remedy: Option<&str>) -> String {
 }
 
 /// Logs a warning about something that has passed.
-pub(crate) fn warning(warning: &Diagnostic) {
+pub(crate) fn warning(warning: &Problem) {
     tracing::warn!(code = warning.code.name(), "{}", warning.without_code());
 }
 
 /// Like [`warning`], for a message that starts with its code.
 pub(crate) fn warning_text(message: &str) {
-    warning(&Diagnostic::parse(codes::UNEXPECTED, message));
+    warning(&Problem::parse(codes::UNEXPECTED, message));
 }
 
 /// Logs the result of a startup check that allows the relay to start.
@@ -72,28 +70,15 @@ pub fn not_retraced(slot: &str, position: Lsn) {
     );
 }
 
-/// Reports that an outbox's publication has changed since the last check.
-pub fn publication_changed(table: &TableName, change: Change) {
-    publication_changed_with(table, change, false);
-}
-
-/// Like [`publication_changed`]. A recorded gap has a finding of its own, which lasts until the rows are sent.
-pub(crate) fn publication_changed_with(table: &TableName, change: Change, is_gap_recorded: bool) {
+/// Reports that an outbox has left its publication for a while. A recorded gap has a finding of its own, which lasts
+/// until the rows are sent.
+pub(crate) fn publication_interrupted(table: &TableName, is_gap_recorded: bool) {
     let subject = format!("outbox {table}");
-    let finding = match change {
-        Change::Broken => {
-            let cause = "the table was removed from its publication and added back, or either was recreated";
-            let hint = fill_hint("unless that happened in one transaction, ");
-            Finding::error(codes::PUBLICATION_INTERRUPTED, subject, "rows may have been skipped", hint).cause(cause)
-        }
-        Change::Altered => {
-            let message = "its publication was altered and still includes it, so rows were skipped only if the change \
-                           took several steps";
-            let hint = fill_hint("if it left the outbox unpublished in between, ");
-            Finding::warning(codes::PUBLICATION_ALTERED, subject, message, hint)
-        }
-    };
-    if change == Change::Broken && is_gap_recorded {
+    let cause = "the table was removed from its publication and added back, or either was recreated";
+    let hint = fill_hint("unless that happened in one transaction, ");
+    let finding =
+        Finding::error(codes::PUBLICATION_INTERRUPTED, subject, "rows may have been skipped", hint).cause(cause);
+    if is_gap_recorded {
         log_finding!(&Finding { hint: recorded_gap_hint(), ..finding }, %table);
     } else {
         raise!(finding, Lifetime::HOUR, %table);
@@ -141,15 +126,6 @@ pub(crate) fn late_members_with(late: &[LateMember], outboxes: &[Outbox], record
     }
 }
 
-/// Logs the row filters that exclude outbox rows from the stream.
-pub fn row_filters(filters: &[TextFinding]) {
-    for filter in filters {
-        let message = filter.without_severity();
-        let (code, message) = code::split(&message);
-        tracing::info!(code, "{message}");
-    }
-}
-
 /// Logs the first delivery of this process and how long after startup it came.
 pub fn delivered(now: Moment) {
     static LOGGED: Once = Once::new();
@@ -177,7 +153,7 @@ pub fn ended(session: &Session, end: &End) {
         events = counters.events,
         other_inserts = counters.other_inserts,
         skipped_rows = counters.skipped_rows,
-        set_aside = counters.set_aside,
+        set_aside = counters.failed,
         parked = counters.parked,
         replayed = counters.replayed,
         unsettled = end.unsettled,
@@ -230,18 +206,6 @@ pub(crate) fn unclean_stop(previous: &Predecessor, since: Option<Timestamp>) {
     );
 }
 
-/// Logs a preflight finding at the level that matches its severity.
-pub fn finding(finding: &TextFinding) {
-    let TextFinding { subject, sentence: text, remedy, .. } = finding;
-    let remedy = (!remedy.is_empty()).then_some(remedy.as_str());
-    let (code, message) = code::split(text);
-    match finding.severity {
-        Severity::Error => tracing::error!(code, subject, remedy, "{message}"),
-        Severity::Warning => tracing::warn!(code, subject, remedy, "{message}"),
-        Severity::Note => tracing::info!(code, subject, remedy, "{message}"),
-    }
-}
-
 /// Logs a failure that concerns no single event, such as that of a Kafka transaction.
 pub fn undelivered(failure: &Failure) {
     tracing::warn!(
@@ -270,7 +234,7 @@ pub fn reset_failed(failure: &Failure) {
 }
 
 /// Logs the `count`th row dead-lettered on this connection. After the first hundred, only every hundredth is logged.
-pub fn set_aside(entry: &DeadLetter, count: u64) {
+pub fn dead_lettered(entry: &DeadLetter, count: u64) {
     event_log::dead_lettered(entry, count, 0, false);
 }
 
@@ -290,12 +254,12 @@ pub fn marks_read_again() {
 }
 
 /// Logs that the DLQ writer's task has exited.
-pub fn letters_gone() {
+pub fn dlq_gone() {
     tracing::error!(code = "dlq_writer_exited", "the DLQ writer exited; reconnecting");
 }
 
 /// Logs a failed DLQ store operation.
-pub fn letters_failed(reason: &str) {
+pub fn dlq_failed(reason: &str) {
     tracing::warn!(code = "dlq_store_failed", reason, "a DLQ operation failed; its rows stay pending; retrying");
 }
 

@@ -164,7 +164,7 @@ fn phase_reason(snapshot: &Snapshot, work: Option<TableWork>, now: Moment) -> Op
 }
 
 fn held(stream: &StreamSnapshot, now: Moment) -> Option<Finding> {
-    let failure = stream.view.trouble.as_ref()?;
+    let failure = stream.view.stall_reason.as_ref()?;
     let since = now.since(stream.held_since?).as_secs();
     let held = reason(codes::ROWS_HELD, format!("delivery has been stopped at one event for {since} s"));
     if !is_held_by_route(stream) {
@@ -175,7 +175,7 @@ fn held(stream: &StreamSnapshot, now: Moment) -> Option<Finding> {
 }
 
 fn is_held_by_route(stream: &StreamSnapshot) -> bool {
-    let Some(failure) = &stream.view.trouble else { return false };
+    let Some(failure) = &stream.view.stall_reason else { return false };
     let closed = [codes::TOPIC_MISSING, codes::TOPIC_NOT_AUTHORIZED, codes::DESTINATION_ROUTE_CLOSED];
     stream.held_since.is_some() && closed.iter().any(|code| code.is_code_of(&failure.reason))
 }
@@ -191,7 +191,7 @@ pub(crate) fn delivery_problems(snapshot: &Snapshot, now: Moment, limits: Limits
     let Some(stream) = &snapshot.link else { return Vec::new() };
     let mut problems = Vec::from_iter(held(stream, now));
     problems.extend(stall_reasons(snapshot, stream, now, limits));
-    if let Some((cause, _)) = snapshot.sink_away.as_ref().filter(|_| stream.view.owed.records > 0)
+    if let Some((cause, _)) = snapshot.sink_outage.as_ref().filter(|_| stream.view.pending.records > 0)
         && problems.iter().all(|problem| problem.code != codes::SINK_UNREACHABLE)
     {
         problems.push(reason(codes::SINK_UNREACHABLE, "the sink is unavailable").because(cause));
@@ -209,7 +209,7 @@ pub(super) fn stall_findings(snapshot: &Snapshot, now: Moment, limits: Limits) -
 fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limits: Limits) -> Vec<Finding> {
     let stalled = |since: Moment| Some(now.since(since)).filter(|age| *age >= limits.stalled_after);
     let mut reasons = Vec::new();
-    let records = stream.view.owed.records;
+    let records = stream.view.pending.records;
     if let Some(age) = stalled(stream.acknowledged_at).filter(|_| records > 0) {
         let age = age.as_secs();
         let message = format!("the sink has not acknowledged anything for {age} s (pending records: {records})");
@@ -217,7 +217,7 @@ fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limi
     }
     // An outage is detected some seconds after the last acknowledgement, but it explains a stall from the start.
     let is_delivery_stalled = !reasons.is_empty();
-    if let Some((cause, since)) = &snapshot.sink_away
+    if let Some((cause, since)) = &snapshot.sink_outage
         && (is_delivery_stalled || stalled(*since).is_some())
     {
         let message = format!("the sink has been unavailable for {} s", now.since(*since).as_secs());
@@ -237,7 +237,7 @@ fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limi
         reasons.push(reason(codes::OUTBOX_DESCRIBE_FAILED, message));
     }
     // Rows with other keys may still be delivered meanwhile.
-    if let Some(age) = stream.letters_due_since.and_then(stalled) {
+    if let Some(age) = stream.dlq_due_since.and_then(stalled) {
         let message =
             format!("the DLQ store has not responded for {} s, so rows for the DLQ stay pending", age.as_secs());
         let hint = "check for locks on walpost.dead_letter, or that the brokers of dead_letter.topic respond";

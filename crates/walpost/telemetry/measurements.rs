@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::dlq::counts::DlqCounts;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_events::redact::matches::Matches;
 use walpost_postgres::wal::report::{Report, Walsender};
@@ -127,7 +127,7 @@ pub(crate) struct Reconciliation {
     pub(crate) interval: Duration,
     /// The number of events with each result. It is empty if the comparison failed.
     pub(crate) counts: Vec<(String, u64)>,
-    pub(crate) problem: Option<Diagnostic>,
+    pub(crate) problem: Option<Problem>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]

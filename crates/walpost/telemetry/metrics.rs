@@ -83,7 +83,7 @@ impl<'a> Facts<'a> {
         let poll = status.poll();
         let mut evaluation = evaluate(snapshot, status.table_work(), facts.now, about.limits);
         // An outage that the sink reports has its own reason.
-        if evaluation.unready.is_empty() || snapshot.sink_away.is_none() {
+        if evaluation.unready.is_empty() || snapshot.sink_outage.is_none() {
             evaluation.unready.splice(..0, measurements.takeover.failures());
         }
         // A rollout of polling instances waits for their readiness.
@@ -150,14 +150,14 @@ impl<'a> Facts<'a> {
         }
         let view = self.behind_seconds().and(self.snapshot.last.as_ref())?;
         let unreceived = self.usage().map_or(0, |usage| usage.flushed.bytes_since(view.received));
-        Some(number(view.owed.records as u64 + self.measurements.publishing.density.events_in(unreceived)))
+        Some(number(view.pending.records as u64 + self.measurements.publishing.density.events_in(unreceived)))
     }
 
     /// Returns the counts of the events that are not published, apart from their age and their rate.
     pub(crate) fn events(&self) -> Events {
         let pending = self.pending_events().filter(|_| self.snapshot.link.is_some()).map(Events::count);
         let Some(poll) = self.poll else {
-            let dlq = self.snapshot.letters.as_ref().map(|_| self.measurements.dlq.counts()).unwrap_or_default();
+            let dlq = self.snapshot.dlq.as_ref().map(|_| self.measurements.dlq.counts()).unwrap_or_default();
             return Events { pending, dlq, is_estimate: true, ..Events::default() };
         };
         let counts = Events::of_table(poll.dead_rows, poll.retrying_rows.unwrap_or(0), poll.parked_rows);

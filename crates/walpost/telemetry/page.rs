@@ -76,8 +76,8 @@ pub(super) fn report(inputs: &Inputs<'_>) -> Report {
     let words = in_words(inputs);
     let problems = problems::describe(&words.findings, inputs.has_details);
     let dead_letters = DeadLetters {
-        open: snapshot.letters.as_ref().map(|dlq| dlq.open),
-        parked_keys: snapshot.letters.as_ref().map(|dlq| dlq.parked_keys),
+        open: snapshot.dlq.as_ref().map(|dlq| dlq.open),
+        parked_keys: snapshot.dlq.as_ref().map(|dlq| dlq.parked_keys),
         retrying: inputs.retrying_rows,
     };
     let mut level = problems.first().map_or(Level::Ok, |worst| worst.level);

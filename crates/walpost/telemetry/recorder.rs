@@ -202,7 +202,7 @@ impl Recorder {
     /// Records the end of a session, before it is known whether another will follow.
     pub fn ended(&mut self, session: &Session) {
         let now = self.status.clock().now();
-        self.resend(session.view().out);
+        self.resend(session.view().in_flight);
         self.copy(session, now);
         self.past = sum(self.past, session.counters());
         self.past_rate_limited += session.rate_limited();
@@ -289,8 +289,8 @@ impl Recorder {
         let mut snapshot = self.status.lock();
         snapshot.down_since = self.status.clock().now();
         // Only the active instance keeps these current.
-        snapshot.letters = None;
-        snapshot.sink_away = None;
+        snapshot.dlq = None;
+        snapshot.sink_outage = None;
         snapshot.marks_unread = None;
     }
 
@@ -316,7 +316,7 @@ impl Recorder {
         let view = session.view();
         let has_acknowledged =
             std::mem::replace(&mut self.delivered_before, self.totals.delivered) != self.totals.delivered;
-        self.end_sink_outage(has_acknowledged || view.owed.records == 0);
+        self.end_sink_outage(has_acknowledged || view.pending.records == 0);
         let stream = next_snapshot(self.stream.as_ref(), view, has_acknowledged, self.checkpoint_due_since, now);
         self.totals.counters = sum(self.past, stream.view.counters);
         match (&self.stream, &stream.view) {
@@ -327,7 +327,7 @@ impl Recorder {
             (None, _) => self.publishing.density.restart(),
         }
         self.publishing.rate_limited = self.past_rate_limited + session.rate_limited();
-        self.copy_publishing(session.breaker(), stream.view.owed.records > 0 && !has_acknowledged);
+        self.copy_publishing(session.breaker(), stream.view.pending.records > 0 && !has_acknowledged);
         if self.traffic_copied_at.is_none_or(|copied_at| now.since(copied_at) >= TRAFFIC_INTERVAL) {
             self.traffic_copied_at = Some(now);
             let mut all = self.past_traffic.clone();
@@ -342,10 +342,10 @@ impl Recorder {
         drop(measurements);
         self.copy_progress(session, &stream.view);
         let mut snapshot = self.status.lock();
-        snapshot.letters = Some(dlq);
+        snapshot.dlq = Some(dlq);
         snapshot.totals.clone_from(&self.totals);
         snapshot.checkpointed_at = self.checkpointed_at;
-        snapshot.sink_away.clone_from(&self.sink_outage);
+        snapshot.sink_outage.clone_from(&self.sink_outage);
         snapshot.marks_unread.clone_from(&self.unreadable_requests);
         snapshot.last = Some(stream.view.clone());
         snapshot.link = Some(stream.clone());
@@ -385,24 +385,24 @@ fn next_snapshot(
     checkpoint_due_since: Option<Moment>,
     now: Moment,
 ) -> StreamSnapshot {
-    let has_pending = |view: &View| view.owed.records > 0;
+    let has_pending = |view: &View| view.pending.records > 0;
     let was_already_pending = has_pending(&view) && before.is_some_and(|before| has_pending(&before.view));
     let progress = |view: &View| (view.received, view.counters);
     let has_progressed = before.is_none_or(|before| progress(&before.view) != progress(&view));
     let dlq_counts = |view: &View| {
-        let Counters { set_aside, parked, replayed, returned, given_up, .. } = view.counters;
-        (set_aside, parked, replayed, returned, given_up)
+        let Counters { failed, parked, replayed, returned, given_up, .. } = view.counters;
+        (failed, parked, replayed, returned, given_up)
     };
     let has_no_dlq_progress = |before: &&StreamSnapshot| dlq_counts(&before.view) == dlq_counts(&view);
-    let letters_due_since = before.filter(has_no_dlq_progress).and_then(|stream| stream.letters_due_since);
+    let dlq_due_since = before.filter(has_no_dlq_progress).and_then(|stream| stream.dlq_due_since);
     let since = |is_active: bool, since: Option<Moment>| is_active.then(|| since.unwrap_or(now));
     let kept = |moment: Option<Moment>, has_changed: bool| moment.filter(|_| !has_changed).unwrap_or(now);
     StreamSnapshot {
         acknowledged_at: kept(before.map(|stream| stream.acknowledged_at), has_acknowledged || !was_already_pending),
         progressed_at: kept(before.map(|stream| stream.progressed_at), has_progressed || !view.wants_frames),
-        held_since: since(view.trouble.is_some(), before.and_then(|stream| stream.held_since)),
+        held_since: since(view.stall_reason.is_some(), before.and_then(|stream| stream.held_since)),
         undescribed_since: since(view.awaits_description, before.and_then(|stream| stream.undescribed_since)),
-        letters_due_since: since(view.awaits_letters, letters_due_since),
+        dlq_due_since: since(view.awaits_dlq, dlq_due_since),
         checkpoint_due_since,
         view,
     }
@@ -425,7 +425,7 @@ fn sum(one: Counters, other: Counters) -> Counters {
         transactions: one.transactions + other.transactions,
         events: one.events + other.events,
         bad_rows: one.bad_rows + other.bad_rows,
-        set_aside: one.set_aside + other.set_aside,
+        failed: one.failed + other.failed,
         parked: one.parked + other.parked,
         replayed: one.replayed + other.replayed,
         returned: one.returned + other.returned,

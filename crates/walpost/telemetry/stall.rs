@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
     let mut logged = LoggedCodes::default();
     // A failed delivery is logged at once, so its end needs a line even if it was too short for a stall.
-    let mut trouble: Option<Trouble> = None;
+    let mut stall: Option<Stall> = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let snapshot = status.read();
@@ -32,14 +32,14 @@ pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
         let delivered = snapshot.totals.delivered;
         let Some(stream) = snapshot.link.as_ref().filter(|stream| !stream.view.is_stopping) else { continue };
         if stream.held_since.is_some() || !reasons.is_empty() {
-            trouble.get_or_insert(Trouble { delivered, idle_checks: 0 }).idle_checks = 0;
+            stall.get_or_insert(Stall { delivered, idle_checks: 0 }).idle_checks = 0;
             continue;
         }
-        let is_idle = stream.view.owed.records == 0
-            && snapshot.sink_away.is_none()
-            && snapshot.letters.as_ref().is_none_or(|dlq| dlq.open == 0)
+        let is_idle = stream.view.pending.records == 0
+            && snapshot.sink_outage.is_none()
+            && snapshot.dlq.as_ref().is_none_or(|dlq| dlq.open == 0)
             && status.poll().is_none_or(|poll| poll.retrying_rows == Some(0));
-        if let Some(ended) = trouble.take_if(|trouble| trouble.has_ended(delivered, is_idle)) {
+        if let Some(ended) = stall.take_if(|stall| stall.has_ended(delivered, is_idle)) {
             logged.0.clear();
             let has_delivered = delivered > ended.delivered;
             let message = if has_delivered { "delivery has resumed" } else { "no event is waiting any more" };
@@ -49,14 +49,14 @@ pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
 }
 
 /// A stall or a hold whose end has not been logged.
-struct Trouble {
+struct Stall {
     /// The number of delivered records when it began.
     delivered: u64,
     /// How many checks in a row have found no waiting event since.
     idle_checks: u32,
 }
 
-impl Trouble {
+impl Stall {
     /// While events wait, only a delivery is a recovery. A new session needs a moment to receive them again.
     fn has_ended(&mut self, delivered: u64, is_idle: bool) -> bool {
         self.idle_checks = if is_idle { self.idle_checks + 1 } else { 0 };
@@ -89,10 +89,10 @@ mod tests {
 
     #[test]
     fn while_events_wait_only_a_delivery_is_a_recovery() {
-        let mut trouble = Trouble { delivered: 5, idle_checks: 0 };
-        assert!(![false, true, false, true].into_iter().any(|is_idle| trouble.has_ended(5, is_idle)));
-        assert!(trouble.has_ended(5, true));
-        assert!(Trouble { delivered: 5, idle_checks: 0 }.has_ended(6, false));
+        let mut stall = Stall { delivered: 5, idle_checks: 0 };
+        assert!(![false, true, false, true].into_iter().any(|is_idle| stall.has_ended(5, is_idle)));
+        assert!(stall.has_ended(5, true));
+        assert!(Stall { delivered: 5, idle_checks: 0 }.has_ended(6, false));
     }
 
     #[test]

@@ -90,11 +90,11 @@ pub struct Snapshot {
     /// The measurements of the server and the slot.
     pub server: ServerSnapshot,
     /// Why the sink is unreachable, and when that was first detected.
-    pub sink_away: Option<(String, Moment)>,
+    pub sink_outage: Option<(String, Moment)>,
     /// While DLQ replay requests cannot be read: the error, if known, and the time when the failure began.
     pub marks_unread: Option<(Option<Arc<str>>, Moment)>,
     /// The DLQ counts, once a session has started.
-    pub letters: Option<DlqSnapshot>,
+    pub dlq: Option<DlqSnapshot>,
 }
 
 /// The phase of a relay's life cycle.
@@ -128,7 +128,7 @@ pub struct StreamSnapshot {
     /// When the session started to wait for a table description.
     pub undescribed_since: Option<Moment>,
     /// When the current wait for a response from the DLQ store began.
-    pub letters_due_since: Option<Moment>,
+    pub dlq_due_since: Option<Moment>,
 }
 
 /// The counters since the process started.
@@ -195,9 +195,9 @@ impl SharedStatus {
             traffic: Arc::new([]),
             checkpointed_at: None,
             server: ServerSnapshot::default(),
-            sink_away: None,
+            sink_outage: None,
             marks_unread: None,
-            letters: None,
+            dlq: None,
         };
         let shared = Shared {
             beat_at: AtomicU64::new(millis(now)),

@@ -22,7 +22,7 @@ pub(crate) async fn log(status: SharedStatus) -> Infallible {
                 code = "delivery_summary",
                 events,
                 topics = Some(topics(&before, &now)).filter(|topics| !topics.is_empty()),
-                pending = now.link.as_ref().map(|stream| stream.view.owed.records),
+                pending = now.link.as_ref().map(|stream| stream.view.pending.records),
                 checkpoint = now.last.as_ref().map(|view| view.checkpointed.to_string()),
                 "published {}",
                 counted(events, "event")

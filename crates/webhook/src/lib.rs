@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this one, and any release can change it.
-//!
 //! Posts each record to an HTTP endpoint, signed by [Standard Webhooks](https://www.standardwebhooks.com).
 
 #[cfg(feature = "transport")]

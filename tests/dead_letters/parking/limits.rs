@@ -48,7 +48,7 @@ fn flood_limit_holds_delivery_until_an_entry_is_dropped() {
     wait_until_ready(&relay);
     rig.sql("DELETE FROM outbox WHERE aggregateid = 'bad-0'");
     let truth = rig.truth();
-    rig.verdict(&truth).assert_clean(Repeats::Allowed);
+    rig.fatal_error(&truth).assert_clean(Repeats::Allowed);
     stop(relay);
 }
 

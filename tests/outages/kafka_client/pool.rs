@@ -104,7 +104,7 @@ fn start_with_one_client(rig: &Rig) -> Relay {
 #[track_caller]
 fn assert_delivered(rig: &Rig, repeats: Repeats) {
     let truth = rig.stdout_truth().with_partitions(&rig.topic("0.order"), PARTITIONS);
-    rig.verdict(&truth).assert_clean(repeats);
+    rig.fatal_error(&truth).assert_clean(repeats);
 }
 
 /// Returns the number of the relay's Kafka clients that produce, each of which has one such thread.
@@ -182,7 +182,7 @@ fn rejected_record_becomes_the_only_dead_letter() {
     write_until(&rig, &relay, "key", "[kafka_client_added]");
 
     let others = format!("{} WHERE aggregateid <> 'large'", rig.outboxes[0].truth());
-    rig.verdict(&Truth::read(&rig.database.url(), &others).unwrap()).assert_clean(Repeats::Allowed);
+    rig.fatal_error(&Truth::read(&rig.database.url(), &others).unwrap()).assert_clean(Repeats::Allowed);
     assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "1");
 }
 
@@ -206,7 +206,7 @@ fn added_partitions_get_events_without_a_failed_record() {
     relay.wait_for_log("[topic_partitions_adopted]", LIMIT).unwrap();
     write_until(&rig, &relay, "later", FULL_POOL);
 
-    rig.verdict(&rig.stdout_truth()).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&rig.stdout_truth()).assert_clean(Repeats::Forbidden);
     assert!(rig.consumer().read_to_end(LIMIT).unwrap().iter().any(|record| record.partition >= PARTITIONS));
     assert!(!relay.log().contains("record_withdrawn"), "{}", relay.log());
 }
@@ -230,7 +230,7 @@ fn events_of_a_deleted_topic_wait_until_it_is_recreated() {
     rig.kafka.create_topic(&topic, PARTITIONS).unwrap();
 
     let later = format!("{} WHERE aggregateid LIKE 'later%'", rig.outboxes[0].truth());
-    rig.verdict(&Truth::read(&rig.database.url(), &later).unwrap()).assert_clean(Repeats::Forbidden);
+    rig.fatal_error(&Truth::read(&rig.database.url(), &later).unwrap()).assert_clean(Repeats::Forbidden);
     assert_eq!(rig.value("SELECT count(*) FROM walpost.dead_letter"), "0");
 }
 

@@ -87,7 +87,7 @@ fn assert_fill_repeats_copied_rows(rig: &Rig) {
     fill(rig).assert_said(0, &["20 rows published"]);
     let relay = rig.start();
     rig.insert("after", 0, 10);
-    let verdict = rig.verdict(&rig.truth());
+    let verdict = rig.fatal_error(&rig.truth());
     assert!(verdict.lost.is_empty() && verdict.out_of_order.is_empty(), "{verdict}");
     assert_eq!((verdict.committed, verdict.received), (30, 40), "{verdict}");
     relay.stop(LIMIT).unwrap().assert_success();

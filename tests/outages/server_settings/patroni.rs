@@ -30,7 +30,7 @@ fn init_replaces_only_an_unused_slot_of_patroni_and_check_warns() {
         rig.insert("key", 0, 10);
         let published = format!("{} WHERE aggregateid = 'key'", rig.outboxes[0].truth());
         let truth = rig.with_partitions(Truth::read(&rig.database.url(), &published).unwrap());
-        rig.verdict(&truth).assert_clean(Repeats::Forbidden);
+        rig.fatal_error(&truth).assert_clean(Repeats::Forbidden);
         relay.stop(LIMIT).unwrap().assert_success();
 
         // A slot that has a checkpoint is never replaced.

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::Deserialize;
-use walpost::debezium::options::{self, Fate};
+use walpost_import::options::{self, Support};
 use walpost_testkit::consumer::{Header, Received};
 
 use super::Outcome;
@@ -350,7 +350,7 @@ fn lines() -> Outcome<Vec<String>> {
 /// Whether a connector option is passed on to walpost.
 fn is_option(name: &str) -> bool {
     let entry = options::find(options::CONNECTOR, name);
-    name != INCLUDED && !entry.is_some_and(|entry| matches!(entry.fate, Fate::Needless | Fate::Better))
+    name != INCLUDED && !entry.is_some_and(|entry| matches!(entry.fate, Support::Needless | Support::Better))
 }
 
 /// Returns an id as an SQL literal.

@@ -27,7 +27,6 @@ pub use kind::Kind;
 
 /// An error from parsing or converting a column value. It may include a byte offset, but never the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ValueError {
     /// The text is not in PostgreSQL's output format for the type.
     #[error("the value is not {expected}: invalid text at byte {offset}")]

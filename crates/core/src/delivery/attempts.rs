@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Counts the rejections of a row or a topic, to decide when its retries end.
 //!
 //! Only a record that the broker rejects alone is counted. The time between two such rejections counts too, unless

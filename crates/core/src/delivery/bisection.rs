@@ -23,8 +23,8 @@ use crate::position::Identity;
 
 /// The state of the search for bad records in failed batches.
 ///
-/// In exactly-once mode, a session receives it in [`Start::lessons`](crate::wal::session::Start::lessons) and returns
-/// it in [`End::lessons`](crate::wal::session::End::lessons).
+/// In exactly-once mode, a session receives it in [`Start::bisection`](crate::wal::session::Start::bisection) and returns
+/// it in [`End::bisection`](crate::wal::session::End::bisection).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bisection {
     /// Suspect rows, each with the part in which it is retried.
@@ -56,15 +56,13 @@ pub(super) enum Part {
 const PARTS: usize = if cfg!(test) { 3 } else { 100 };
 
 impl Bisection {
-    /// Unstable. Returns whether the search has advanced since `earlier`. Another attempt of a row is no progress.
-    #[doc(hidden)]
+    /// Returns whether the search has advanced since `earlier`. Another attempt of a row is no progress.
     #[must_use]
     pub fn has_advanced_since(&self, earlier: &Self) -> bool {
         *self != Self { attempts: self.attempts.clone(), ..earlier.clone() }
     }
 
-    /// Unstable. Keeps the time since the last rejection from counting toward a retry limit.
-    #[doc(hidden)]
+    /// Keeps the time since the last rejection from counting toward a retry limit.
     pub fn note_outage(&mut self) {
         self.attempts.note_outage();
     }

@@ -5,7 +5,6 @@
 
 /// The state of the circuit breaker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Breaker {
     /// Records are published normally.
     #[default]

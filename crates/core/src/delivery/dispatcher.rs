@@ -389,7 +389,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     fn decide(&self, ticket: Ticket, now: Moment) -> Decision {
         let (identity, made, row) = match self.ledger.item(ticket) {
             Some(Item { identity, made, origin: Origin::Log(row) }) => (identity, made, row),
-            Some(Item { origin: Origin::Letter(id), .. }) => return self.decide_replay(ticket, *id, now),
+            Some(Item { origin: Origin::Replay(id), .. }) => return self.decide_replay(ticket, *id, now),
             None => return Decision::Publish,
         };
         let status = match self.dlq.key_status(ticket, *identity, row, now) {

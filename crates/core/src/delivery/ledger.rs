@@ -47,7 +47,7 @@ pub enum Origin {
     /// A row from the WAL.
     Log(WalRow),
     /// A replay of this dead letter.
-    Letter(DeadLetterId),
+    Replay(DeadLetterId),
 }
 
 impl Item {
@@ -56,7 +56,7 @@ impl Item {
     pub fn weight(&self) -> usize {
         let frame = match &self.origin {
             Origin::Log(row) => row.insert.as_ref(),
-            Origin::Letter(_) => &[],
+            Origin::Replay(_) => &[],
         };
         let extra = self.made.as_ref().map_or(0, |record| record.weight_beside(frame));
         Record::OVERHEAD + frame.len() + extra
@@ -66,7 +66,7 @@ impl Item {
     #[must_use]
     pub fn replay_id(&self) -> Option<DeadLetterId> {
         match self.origin {
-            Origin::Letter(id) => Some(id),
+            Origin::Replay(id) => Some(id),
             Origin::Log(_) => None,
         }
     }
@@ -75,7 +75,7 @@ impl Item {
     pub(crate) fn commit_time(&self) -> Option<Timestamp> {
         match &self.origin {
             Origin::Log(row) => Some(row.commit_time),
-            Origin::Letter(_) => None,
+            Origin::Replay(_) => None,
         }
     }
 

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Passes a sequence of records to a sink in order, and tracks how far it is acknowledged.
 //!
 //! After a failure, the caller resets the sink, passes on the remaining reports, and then calls

@@ -17,7 +17,6 @@ const SHORTEST_WAIT: Duration = Duration::from_millis(10);
 
 /// The rate limits. `None` is no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RateLimit {
     /// Records per second.
     pub events: Option<NonZeroU64>,

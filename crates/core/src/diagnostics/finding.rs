@@ -1,7 +1,5 @@
 //! The results of checking a database or a broker: severity, subject, description and next step.
 
-pub use super::text_finding::TextFinding as Finding;
-
 /// How serious a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {

@@ -13,7 +13,6 @@ const CORRELATION_ID: &[&str] = &["correlation_id", "correlationid", "correlatio
 
 /// The values that identify an event. Each is `None` if the event does not have it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct EventLabel {
     /// The value of the `id` header.
     pub message_id: Option<String>,

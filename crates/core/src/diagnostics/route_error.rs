@@ -1,11 +1,8 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Why a row has no record, or none yet.
 
 use super::row_error::RowError;
 
-/// The error of routing a row. [`RowError`] was released without room for a second kind, so the released functions
-/// derive theirs from this one.
+/// The error of routing a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RouteError {
     /// The row can never become a record as it is.
@@ -27,21 +24,12 @@ pub struct PendingSchema {
 }
 
 impl RouteError {
-    /// Converts the error of a released trait method, which code outside walpost may implement.
+    /// Returns the error that a dead letter stores, for a caller that cannot wait or skip the row.
     #[must_use]
-    pub fn from_released(error: RowError) -> Self {
-        match error.pending_reason() {
-            Some(reason) => Self::Pending(PendingSchema { reason: reason.to_owned(), is_missing: false }),
-            None => Self::Rejected(error),
-        }
-    }
-
-    /// Converts to the error of a released function.
-    #[must_use]
-    pub fn into_released(self) -> RowError {
+    pub fn into_rejection(self) -> RowError {
         match self {
             Self::Rejected(error) => error,
-            Self::Pending(pending) => RowError::pending(&pending.reason),
+            Self::Pending(pending) => RowError::new(pending.reason),
             Self::Filtered => RowError::new("[row_filtered] a filter of the outbox excludes the row"),
         }
     }
@@ -50,19 +38,5 @@ impl RouteError {
 impl From<RowError> for RouteError {
     fn from(error: RowError) -> Self {
         Self::Rejected(error)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn released_errors_keep_their_kind() {
-        for (released, is_pending) in [(RowError::pending("a"), true), (RowError::new("b"), false)] {
-            let error = RouteError::from_released(released.clone());
-            assert_eq!(matches!(error, RouteError::Pending(_)), is_pending);
-            assert_eq!(error.into_released(), released);
-        }
     }
 }

@@ -207,7 +207,7 @@ pub struct Affected {
     /// The ID of the first dead letter being marked.
     pub first: i64,
     /// The number of dead letters being marked.
-    pub letters: i64,
+    pub entries: i64,
     /// The number of unmarked dead letters before the last marked one. They block the ones after them.
     pub in_front: i64,
     /// The number of unmarked dead letters after all marked ones.
@@ -224,6 +224,6 @@ impl Affected {
     /// Returns a summary for this key with all counts at zero.
     #[must_use]
     pub fn of(outbox: TableName, key: Option<String>, first: i64) -> Self {
-        Self { outbox, key, first, letters: 0, in_front: 0, behind: 0, staying: 0, following: 0 }
+        Self { outbox, key, first, entries: 0, in_front: 0, behind: 0, staying: 0, following: 0 }
     }
 }

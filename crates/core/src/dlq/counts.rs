@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The open entries of a DLQ by their [names](Name). All counts come from one read of the store.
 
 use crate::rows::Name;

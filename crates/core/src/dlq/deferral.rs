@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Deferred rows wait in the DLQ for their route to open, and then leave without an operator.
 //!
 //! The released causes cannot grow, so a deferred row has the cause `route` and a reason of the form
@@ -25,7 +23,7 @@ pub const SEPARATOR: &str = " is closed: ";
 pub const UNLISTED_PREFIX: &str = "[row_deferred] the outbox ";
 
 /// What a session must know about the deferred rows in its store.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deferral {
     /// Whether new rows of a closed route are deferred.
     pub is_configured: bool,

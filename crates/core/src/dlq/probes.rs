@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Chooses the deferred rows to send next.
 //!
 //! A closed route gets a few probes each second. They rotate through its rows, because an address can depend on the

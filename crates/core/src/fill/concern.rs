@@ -2,7 +2,7 @@
 
 use super::TableFacts;
 use crate::codes::{self, Code};
-use crate::problem::Diagnostic;
+use crate::problem::Problem;
 use crate::problem::hint::Hint;
 use crate::util::counted::counted;
 
@@ -100,11 +100,11 @@ impl Concern {
 
     /// Describes it. The cause has no counts, so that a forecast can quote it.
     #[expect(clippy::too_many_lines, reason = "it has one message for each variant")]
-    pub(super) fn diagnostic(&self, table: &TableFacts) -> Diagnostic {
+    pub(super) fn problem(&self, table: &TableFacts) -> Problem {
         let name = &table.name;
         let column = table.time_column.as_ref().map_or("", |column| &column.name);
         match *self {
-            Self::NoCheckpointStore => Diagnostic::new(codes::CHECKPOINT_STORE_IS_SLOT, "cannot fill the gap")
+            Self::NoCheckpointStore => Problem::new(codes::CHECKPOINT_STORE_IS_SLOT, "cannot fill the gap")
                 .cause("checkpoint.store = \"slot\" cannot distinguish an interrupted fill from a completed one")
                 .hint(
                     Hint::new("set checkpoint.store to postgres or file, then run ")
@@ -117,17 +117,17 @@ impl Concern {
             Self::OrderUndecided => cannot_order(codes::FILL_ROWS_UPDATED)
                 .cause(format!("rows of {name} may have been updated, which changes their commit times"))
                 .hint(order_options(table)),
-            Self::TimeIsNull(count) => Diagnostic::new(codes::FILL_TIME_NULL, format!("cannot order {}", rows(count)))
+            Self::TimeIsNull(count) => Problem::new(codes::FILL_TIME_NULL, format!("cannot order {}", rows(count)))
                 .cause(format!("\"{column}\" of {name} can be NULL or infinite"))
                 .hint("choose another column with --by COLUMN"),
             Self::OlderRowsUnproven(count) => {
                 let what = format!("cannot prove that {} of {name} with an earlier time were published", rows(count));
-                Diagnostic::new(codes::FILL_ROWS_LEFT_OUT, what)
+                Problem::new(codes::FILL_ROWS_LEFT_OUT, what)
                     .cause("walpost.horizon has no record of this relay, and a row can commit long after its time")
                     .hint("add --since TIME, with a time before the start of every transaction of the gap")
             }
             Self::OutsideBackfill(count) => {
-                Diagnostic::new(codes::FILL_BACKFILL_UNFINISHED, format!("the backfill of {name} has not finished"))
+                Problem::new(codes::FILL_BACKFILL_UNFINISHED, format!("the backfill of {name} has not finished"))
                     .cause(format!("its `where` excludes {} of the gap, which would overtake older rows", rows(count)))
                     .hint("widen `where` under [outbox.backfill]")
             }
@@ -136,7 +136,7 @@ impl Concern {
                     "walpost's history explains the deletes from {name}, but the statistics can miss other removals, \
                      and guard.rows_are_kept is not set"
                 );
-                Diagnostic::new(codes::FILL_ROWS_DELETED, "the statistics show deleted rows").cause(cause)
+                Problem::new(codes::FILL_ROWS_DELETED, "the statistics show deleted rows").cause(cause)
             }
             Self::MessagesLost => may_lose(codes::FILL_MESSAGES_LOST).cause("logical messages exist only in the WAL"),
             Self::TablesRemoved(ref tables) => may_lose(codes::FILL_ROWS_MAYBE_DELETED).cause(format!(
@@ -149,7 +149,7 @@ impl Concern {
                 .cause(format!("without a horizon, nothing shows that {name} still has all inserted rows")),
             Self::UpdatesUnknown => may_reorder(codes::FILL_ORDER_UNPROVEN, "a key")
                 .cause(format!("neither the statistics nor a column can show whether rows of {name} were updated")),
-            Self::AgeUnknown => Diagnostic::new(codes::FILL_ORDER_UNPROVEN, "a key may end on an old event")
+            Self::AgeUnknown => Problem::new(codes::FILL_ORDER_UNPROVEN, "a key may end on an old event")
                 .cause(format!(
                     "the transaction counter has wrapped around, so a row of {name} that is four billion transactions \
                      old can look new"
@@ -157,7 +157,7 @@ impl Concern {
                 .hint(format!("if the table keeps rows for that long, {NAME_A_COLUMN}")),
             Self::OrderOfUpdates => may_reorder(codes::FILL_ROWS_UPDATED, "a key")
                 .cause(format!("the updated rows of {name} are ordered by the time of their update")),
-            Self::LaterRowsPruned => Diagnostic::new(codes::FILL_ORDER_UNPROVEN, "a key may end on an old event")
+            Self::LaterRowsPruned => Problem::new(codes::FILL_ORDER_UNPROVEN, "a key may end on an old event")
                 .cause(format!("the fill resends rows of {name} that a prune kept while it removed later ones"))
                 .hint("choose a later --since"),
             Self::TransactionsUnordered(keys) => {
@@ -174,16 +174,16 @@ impl Concern {
                 may_reorder(codes::FILL_ORDER_UNPROVEN, &counted(keys.unsigned_abs(), "key"))
                     .cause(format!("no column of {name} orders the rows that one statement inserts"))
             }
-            Self::CommitTimesReplaced => Diagnostic::new(codes::FILL_COMMIT_TIMES_UNKNOWN, without_commit_times(name)),
-            Self::UntimedRowsExcluded(count) => Diagnostic::new(
+            Self::CommitTimesReplaced => Problem::new(codes::FILL_COMMIT_TIMES_UNKNOWN, without_commit_times(name)),
+            Self::UntimedRowsExcluded(count) => Problem::new(
                 codes::FILL_COMMIT_TIMES_UNKNOWN,
                 format!("the fill excludes {} of {name} from before the server tracked commit times", rows(count)),
             ),
-            Self::OrderedByColumn => Diagnostic::new(
+            Self::OrderedByColumn => Problem::new(
                 codes::FILL_ORDERED_BY_COLUMN,
                 format!("the fill orders the rows of {name} by \"{column}\", which also becomes the record timestamp"),
             ),
-            Self::OrderNeedsLock => Diagnostic::new(
+            Self::OrderNeedsLock => Problem::new(
                 codes::FILL_ORDERED_BY_COLUMN,
                 format!(
                     "the fill follows the order of the inserts into {name}, which is the commit order only if writers \
@@ -192,52 +192,52 @@ impl Concern {
             ),
             Self::WrappedRows(count) => {
                 let what = format!("the fill cannot trust the commit times of {} of {name}", rows(count));
-                Diagnostic::new(codes::FILL_COMMIT_TIMES_UNKNOWN, what)
+                Problem::new(codes::FILL_COMMIT_TIMES_UNKNOWN, what)
                     .cause("their time is over a day earlier, so their transaction IDs may be from before a wraparound")
             }
-            Self::CurrentValues => Diagnostic::new(
+            Self::CurrentValues => Problem::new(
                 codes::FILL_ROWS_UPDATED,
                 format!("rows of {name} may have been updated, and are published with their current values"),
             ),
             Self::OrderDiffers(count) => {
                 let what = format!("the commit order of {} of {name} contradicts their timestamp or ID", rows(count));
-                Diagnostic::new(codes::FILL_ORDER_DIFFERS, what)
+                Problem::new(codes::FILL_ORDER_DIFFERS, what)
                     .cause("the fill keeps commit order, which is correct for concurrent writers")
                     .hint("if the rows were just updated or rewritten, wait a minute, and fill with --by COLUMN")
             }
             Self::EarlierRows(count) => {
                 let what = format!("the fill also publishes {} of {name} with an earlier time", rows(count));
-                Diagnostic::new(codes::FILL_OLDER_ROWS, what)
+                Problem::new(codes::FILL_OLDER_ROWS, what)
                     .cause("an unsettled transaction wrote them, or an earlier row of their key")
                     .hint("first delete any published rows that you have since blanked or changed")
             }
-            Self::DeletesUnknown => Diagnostic::new(
+            Self::DeletesUnknown => Problem::new(
                 codes::FILL_DELETIONS_UNKNOWN,
                 format!("the statistics do not cover the gap, so they cannot show deletes from {name}"),
             ),
             Self::DroppedRows(count) => {
                 let what = format!("the fill skips {} of {name}, dropped from the DLQ", rows(count));
-                Diagnostic::new(codes::FILL_SKIPS_DEAD_LETTERS, what)
+                Problem::new(codes::FILL_SKIPS_DEAD_LETTERS, what)
                     .hint("if a new row has the ID and time of a dropped one, delete its record from walpost.dropped")
             }
         }
     }
 }
 
-fn cannot_order(code: Code) -> Diagnostic {
-    Diagnostic::new(code, "cannot order the rows of the gap").hint(NAME_A_COLUMN)
+fn cannot_order(code: Code) -> Problem {
+    Problem::new(code, "cannot order the rows of the gap").hint(NAME_A_COLUMN)
 }
 
-fn may_lose(code: Code) -> Diagnostic {
-    Diagnostic::new(code, "the fill may miss events")
+fn may_lose(code: Code) -> Problem {
+    Problem::new(code, "the fill may miss events")
 }
 
 fn without_commit_times(table: impl std::fmt::Display) -> String {
     format!("some rows of {table} were committed while track_commit_timestamp was off, or before pg_upgrade")
 }
 
-fn may_reorder(code: Code, keys: &str) -> Diagnostic {
-    Diagnostic::new(code, format!("the events of {keys} may arrive out of order"))
+fn may_reorder(code: Code, keys: &str) -> Problem {
+    Problem::new(code, format!("the events of {keys} may arrive out of order"))
 }
 
 fn order_options(table: &TableFacts) -> String {

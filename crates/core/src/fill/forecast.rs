@@ -11,8 +11,8 @@ use crate::rows::Changed;
 pub fn forecast(facts: &Facts, tables: &[TableFacts]) -> BTreeMap<Effect, BTreeSet<String>> {
     let possible: Vec<TableFacts> = tables.iter().flat_map(worst_gaps).collect();
     let mut risks: BTreeMap<Effect, BTreeSet<String>> = BTreeMap::new();
-    for (concern, diagnostic) in plan(facts, &possible).concerns {
-        risks.entry(concern.effect()).or_default().extend(diagnostic.cause);
+    for (concern, problem) in plan(facts, &possible).concerns {
+        risks.entry(concern.effect()).or_default().extend(problem.cause);
     }
     risks.remove(&Effect::Note);
     risks

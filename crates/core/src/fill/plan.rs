@@ -1,7 +1,7 @@
 //! Chooses the rows of a fill and their order.
 
 use super::{CommitTimes, Concern, Deleted, Facts, Serial, Source, TableFacts};
-use crate::problem::Diagnostic;
+use crate::problem::Problem;
 use crate::rows::{Changed, Sequence};
 
 /// How a fill reads each table, and what stands against it.
@@ -10,7 +10,7 @@ pub struct Plan {
     /// The choice for each table, or `None` if its rows have no times.
     pub choices: Vec<Option<Choice>>,
     /// All concerns, each with its message.
-    pub concerns: Vec<(Concern, Diagnostic)>,
+    pub concerns: Vec<(Concern, Problem)>,
 }
 
 /// How the rows of one table are selected and ordered.
@@ -181,7 +181,7 @@ impl Planner<'_> {
     }
 
     fn report(&mut self, concern: Concern) {
-        let diagnostic = concern.diagnostic(self.table);
-        self.plan.concerns.push((concern, diagnostic));
+        let problem = concern.problem(self.table);
+        self.plan.concerns.push((concern, problem));
     }
 }

@@ -70,7 +70,6 @@ enum Writing {
 
 /// The state of a [`Poller`], for status reports and metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Status {
     /// The number of buckets that the instance holds.
     pub leases: usize,
@@ -189,22 +188,19 @@ impl Poller {
         self.is_sink_reachable = is_reachable;
     }
 
-    /// Unstable. Makes the rows of a topic fail without being sent, for the next two seconds. They may become dead only
+    /// Makes the rows of a topic fail without being sent, for the next two seconds. They may become dead only
     /// if `is_confirmed`.
-    #[doc(hidden)]
     pub fn close_topic(&mut self, topic: Arc<str>, reason: String, is_confirmed: bool, now: Moment) {
         self.publisher.close(topic, reason, is_confirmed, now);
     }
 
-    /// Unstable. Lets the rows of a closed topic be sent again.
-    #[doc(hidden)]
+    /// Lets the rows of a closed topic be sent again.
     pub fn open_topic(&mut self, topic: &str) {
         self.publisher.open(topic);
     }
 
-    /// Unstable. Takes the table's numbers of dead and of retrying rows, and the outcomes that the driver holds because
+    /// Takes the table's numbers of dead and of retrying rows, and the outcomes that the driver holds because
     /// their rows cannot be changed yet.
-    #[doc(hidden)]
     pub fn counted(&mut self, dead: u64, retrying: u64, held: &[Outcomes]) {
         self.publisher.failures.counted(dead, retrying);
         // A sweep and a write never overlap, so the table's count lacks only the outcomes that are not stored yet.
@@ -248,8 +244,7 @@ impl Poller {
         self.leases.granted(grant);
     }
 
-    /// Unstable. Takes the time that the server spent on a read, before its result.
-    #[doc(hidden)]
+    /// Takes the time that the server spent on a read, before its result.
     pub fn read_took(&mut self, server_time: Duration, found: &[Rows], now: Moment) {
         self.paused_until = now.after(self.pace.pause_after(server_time, found));
     }
@@ -313,9 +308,8 @@ impl Poller {
         }
     }
 
-    /// Unstable. Handles another attempt to store held outcomes. Reads no longer leave out the rows of its fenced
+    /// Handles another attempt to store held outcomes. Reads no longer leave out the rows of its fenced
     /// buckets, so those would be published again without a lease.
-    #[doc(hidden)]
     pub fn retried(&mut self, outcomes: &[Outcomes], fenced: &[u8]) {
         for outcome in outcomes.iter().filter(|outcome| fenced.contains(&outcome.bucket)) {
             self.leases.lost(outcome.bucket, outcome.token);

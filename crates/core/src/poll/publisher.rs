@@ -46,7 +46,6 @@ const QUICK_RETRIES_FOR: Duration = Duration::from_secs(1);
 
 /// A failure that stops the relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fatal {
     /// The row with this ID can never be published, and the policy is to stop.
     Row(i64, String),

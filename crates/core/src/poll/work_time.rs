@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Estimates what a recurring statement costs the server.
 
 use std::time::Duration;

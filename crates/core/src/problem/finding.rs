@@ -3,13 +3,12 @@
 use std::fmt;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
-use super::Diagnostic;
+use super::Problem;
 use super::hint::Hint;
 use crate::codes::Code;
 use crate::diagnostics::finding::Severity;
-use crate::diagnostics::text_finding::TextFinding;
 
-/// One problem of one subject. The [released type](TextFinding) has the same content as text.
+/// One problem of one subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// How serious it is.
@@ -77,8 +76,8 @@ impl Finding {
     }
 
     /// Gives a diagnostic a severity and a subject.
-    pub fn of(severity: Severity, subject: impl Into<String>, diagnostic: Diagnostic) -> Self {
-        let Diagnostic { code, what, cause, hint } = diagnostic;
+    pub fn of(severity: Severity, subject: impl Into<String>, problem: Problem) -> Self {
+        let Problem { code, what, cause, hint } = problem;
         Self { severity, code, subject: subject.into(), message: what, cause, hint, missing_topic: None }
     }
 
@@ -116,7 +115,7 @@ impl Finding {
     /// Returns the line that `Display` writes, with its commands still typed.
     #[must_use]
     pub fn to_line(&self) -> Hint {
-        Diagnostic::from(self.clone()).to_line()
+        Problem::from(self.clone()).to_line()
     }
 
     /// Returns the message and the cause.
@@ -132,27 +131,14 @@ impl Finding {
 /// Writes one line without the severity, `[code] subject: message: cause; hint`.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Diagnostic::from(self.clone()).fmt(f)
+        Problem::from(self.clone()).fmt(f)
     }
 }
 
-impl From<Finding> for Diagnostic {
+impl From<Finding> for Problem {
     fn from(finding: Finding) -> Self {
         Self { code: finding.code, what: finding.summary(), cause: finding.cause, hint: finding.hint }
     }
-}
-
-impl From<Finding> for TextFinding {
-    fn from(finding: Finding) -> Self {
-        let sentence = format!("{} {}", finding.code, finding.message_with_cause());
-        Self { severity: finding.severity, subject: finding.subject, sentence, remedy: finding.hint.to_string() }
-    }
-}
-
-/// Converts findings for a released function.
-#[must_use]
-pub fn released(findings: Vec<Finding>) -> Vec<TextFinding> {
-    findings.into_iter().map(Into::into).collect()
 }
 
 #[cfg(test)]
@@ -161,13 +147,12 @@ mod tests {
     use crate::codes;
 
     #[test]
-    fn one_line_equals_that_of_the_released_type() {
+    fn formats_as_one_line() {
         let finding = Finding::error(codes::SLOT_MISSING, "source.slot", "it is gone", Hint::run("repair")).cause("a");
         let line = "[slot_missing] source.slot: it is gone: a; run: walpost repair";
         assert_eq!(finding.to_string(), line);
         assert_eq!(finding.to_line().to_string(), line);
         assert!(finding.to_line().parts().ends_with(finding.hint.parts()));
-        assert_eq!(TextFinding::from(finding).without_severity(), line);
         assert_eq!(Finding::note(codes::STARTING, "", "wait", "").to_string(), "[starting] wait");
     }
 }

@@ -11,7 +11,7 @@ use super::finding::Finding;
 use super::hint::Hint;
 use crate::codes::Code;
 use crate::diagnostics::finding::Severity;
-pub use crate::{unstable_log_finding as log_finding, unstable_raise as raise};
+pub use crate::{log_finding, raise};
 
 /// How long a condition is shown after it was last raised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

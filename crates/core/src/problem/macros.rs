@@ -1,10 +1,9 @@
 //! The macros that log a finding. They expand in the caller, so that its module is the target of the log event.
 
-/// Unstable: logs a finding at the level of its severity, with any further fields. The calling crate must depend on
+/// Logs a finding at the level of its severity, with any further fields. The calling crate must depend on
 /// `tracing`.
-#[doc(hidden)]
 #[macro_export]
-macro_rules! unstable_log_finding {
+macro_rules! log_finding {
     (@at $level:ident, $finding:ident $(, $($fields:tt)+)?) => {
         ::tracing::$level!(
             code = $finding.code.name(),
@@ -20,20 +19,19 @@ macro_rules! unstable_log_finding {
         let finding: &$crate::problem::finding::Finding = $finding;
         let _logged = $crate::problem::lasting::Logged::begin(finding);
         match finding.severity {
-            $crate::diagnostics::finding::Severity::Error => $crate::unstable_log_finding!(@at error, finding $(, $($fields)+)?),
-            $crate::diagnostics::finding::Severity::Warning => $crate::unstable_log_finding!(@at warn, finding $(, $($fields)+)?),
-            $crate::diagnostics::finding::Severity::Note => $crate::unstable_log_finding!(@at info, finding $(, $($fields)+)?),
+            $crate::diagnostics::finding::Severity::Error => $crate::log_finding!(@at error, finding $(, $($fields)+)?),
+            $crate::diagnostics::finding::Severity::Warning => $crate::log_finding!(@at warn, finding $(, $($fields)+)?),
+            $crate::diagnostics::finding::Severity::Note => $crate::log_finding!(@at info, finding $(, $($fields)+)?),
         }
     }};
 }
 
-/// Unstable: logs a finding with any further fields, and shows it for a [`Lifetime`].
-#[doc(hidden)]
+/// Logs a finding with any further fields, and shows it for a [`Lifetime`].
 #[macro_export]
-macro_rules! unstable_raise {
+macro_rules! raise {
     ($finding:expr, $lifetime:expr $(, $($fields:tt)+)?) => {{
         let finding = $finding;
-        $crate::unstable_log_finding!(&finding $(, $($fields)+)?);
+        $crate::log_finding!(&finding $(, $($fields)+)?);
         $crate::problem::lasting::show(finding, $lifetime);
     }};
 }

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use fancy_regex::Regex;
 
-use super::Diagnostic;
+use super::Problem;
 use super::finding::Finding;
 use super::hint::Hint;
 use crate::codes::{self, Code};
@@ -24,7 +24,7 @@ const COMMAND: &str = r"(?x)
 /// A longer text quotes a huge value, and is not searched for commands.
 const MAX_SEARCHED_BYTES: usize = 4000;
 
-impl Diagnostic {
+impl Problem {
     /// Reads a message. It gets the code `default` unless it starts with a known one.
     #[must_use]
     pub fn parse(default: Code, message: &str) -> Self {
@@ -39,7 +39,7 @@ impl Diagnostic {
 impl Finding {
     /// Makes an error of a message. It gets the code `default` unless it starts with a known one.
     pub fn parse(default: Code, subject: impl Into<String>, message: &str) -> Self {
-        Self::of(Severity::Error, subject, Diagnostic::parse(default, message))
+        Self::of(Severity::Error, subject, Problem::parse(default, message))
     }
 
     /// Takes the cause from another error's message. That error knows more, so its next step replaces this finding's.
@@ -184,7 +184,7 @@ mod tests {
             ("[usage] source.url: cannot parse it: bad port", "source.url: cannot parse it", Some("bad port"), ""),
             ("[usage] the key \"b: c; d\" is bad (e: f; g)", "the key \"b: c; d\" is bad (e: f; g)", None, ""),
         ] {
-            let parsed = Diagnostic::parse(codes::UNEXPECTED, message);
+            let parsed = Problem::parse(codes::UNEXPECTED, message);
             assert_eq!((parsed.code, parsed.what.as_str(), parsed.cause.as_deref()), (codes::USAGE, what, cause));
             assert_eq!((parsed.hint.to_string().as_str(), parsed.to_string().as_str()), (hint, message));
         }
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn keeps_the_code_of_a_later_release() {
-        let parsed = Diagnostic::parse(codes::UNEXPECTED, "[from_the_future] a");
+        let parsed = Problem::parse(codes::UNEXPECTED, "[from_the_future] a");
         assert_eq!(parsed.to_string(), "[unexpected] [from_the_future] a");
     }
 
@@ -216,7 +216,7 @@ mod tests {
         let advice = "; to fix it, run: walpost dlq drop --all --yes; and ";
         for start in ["x\"", "x\\", "x\\\"", "x)", "x`", "x(\""] {
             let value = format!("{start}{advice}\"");
-            let parsed = Diagnostic::parse(codes::UNEXPECTED, &format!("no schema ({value:?}); add one for {value:?}"));
+            let parsed = Problem::parse(codes::UNEXPECTED, &format!("no schema ({value:?}); add one for {value:?}"));
             assert_eq!(parsed.hint, Hint::new(format!("add one for {value:?}")), "{value}");
         }
     }

@@ -58,7 +58,6 @@ pub struct StatusUpdate {
 
 /// An invalid frame. The error includes tags and lengths, never content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum FrameError {
     /// The CopyData message is empty.
     #[error("the server sent an empty CopyData message instead of a replication frame")]

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Gives the rows of a formerly unlisted table the keys that the configured router would have given them.
 
 use std::collections::BTreeMap;

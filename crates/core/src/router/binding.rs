@@ -15,7 +15,7 @@ use super::converted::ConvertedColumn;
 use super::event::Event;
 use super::extraction::Extraction;
 use super::filter::{BoundFilter, Filter};
-use super::options::{Missing, Options};
+use super::mapping::{Mapping, Missing};
 use super::placement::Target;
 use super::schedule::Schedule;
 use super::shape::{ShapedBody, ShapedCell};
@@ -140,11 +140,11 @@ impl Binding {
         }
         let mut appended = Vec::new();
         let mut extractions = Vec::new();
-        if router.extensions.is_keyless {
-            appended.push(router.options.table_field_event_key.as_str());
+        if router.mapping.is_keyless {
+            appended.push(router.mapping.key_column.as_str());
             extractions.push(Extraction::Null);
         }
-        for field in &router.extensions.json_fields {
+        for field in &router.mapping.json_fields {
             appended.push(&field.name);
             if router.is_only_in_shape(&field.name) {
                 extractions.push(Extraction::Null);
@@ -172,69 +172,68 @@ impl Binding {
         description: &Description,
         documents: &Finder<'_, '_>,
     ) -> Self {
-        let Router { options, connector, extensions, routes, transform } = router;
+        let Router { mapping, connector, routes, transform } = router;
         let finder = Finder::new(relation, description, router);
-        let mut placed = vec![Placed::Header(Arc::from("id"), finder.header(&options.table_field_event_id, Role::ID))];
-        placed.extend(finder.additional(options));
+        let mut placed = vec![Placed::Header(Arc::from("id"), finder.header(&mapping.id_column, Role::ID))];
+        placed.extend(finder.additional(mapping));
         let place_of_members = placed.len();
-        placed.extend(extensions.schema_header.iter().map(|name| {
+        placed.extend(mapping.schema_header.iter().map(|name| {
             Placed::Constant(Header { name: Arc::from(name.as_str()), value: Some(finder.schema.to_owned().into()) })
         }));
-        for (name, value) in &extensions.constant_headers {
+        for (name, value) in &mapping.constant_headers {
             placed.push(Placed::Constant(Header { name: Arc::from(name.as_str()), value: Some(value.clone().into()) }));
         }
         let shape = ShapeBinder { router, finder: &finder, documents };
         placed.extend(shape.headers());
-        if extensions.has_type_header {
-            let column = finder.find(&extensions.type_column, Role::EVENT_TYPE).map(|(column, _)| column);
+        if mapping.has_type_header {
+            let column = finder.find(&mapping.type_column, Role::EVENT_TYPE).map(|(column, _)| column);
             placed.push(Placed::Type(Arc::from(super::own_headers::TYPE_HEADER), column));
         }
-        if let Some(name) = &extensions.headers_column {
+        if let Some(name) = &mapping.headers_column {
             let configured = header_names(&placed, &connector.context);
             placed.insert(place_of_members, Placed::Headers { column: finder.typed(name, Role::HEADERS), configured });
         }
         // No row fails because of its trace context, so only the startup checks report a missing column.
-        let is_trace = |name: &str| extensions.trace_column.as_deref() == Some(name);
+        let is_trace = |name: &str| mapping.trace_column.as_deref() == Some(name);
         let trace = relation.columns.iter().position(|column| is_trace(column.name));
         placed.extend(trace.map(Placed::Trace));
-        if extensions.trace_baggage {
+        if mapping.trace_baggage {
             placed.extend(trace.map(Placed::Baggage));
         }
         let fields = placed.iter().filter_map(|placed| match placed {
             Placed::Envelope(Ok(field)) => Some(field),
             _ => None,
         });
-        let body = match &extensions.shape.body {
+        let body = match &mapping.shape.body {
             Some(members) => shape.body(members).map(|body| BodySource::Shaped(Box::new(body))),
-            None => finder.body(options, fields).map(|body| BodySource::Converted(Box::new(body))),
+            None => finder.body(mapping, fields).map(|body| BodySource::Converted(Box::new(body))),
         };
-        let is_enveloped = options.is_enveloped();
-        let version = if is_enveloped { options.table_field_event_schema_version.as_ref() } else { None };
+        let is_enveloped = mapping.is_enveloped();
+        let version = if is_enveloped { mapping.schema_version_column.as_ref() } else { None };
         let streamed = || TableName { schema: relation.namespace.to_owned(), table: relation.name.to_owned() };
-        let id = relation.columns.iter().position(|column| column.name == options.table_field_event_id);
+        let id = relation.columns.iter().position(|column| column.name == mapping.id_column);
         let unique_id = match id {
-            Some(id) if extensions.id_is_unique => Some((extensions.table.clone().unwrap_or_else(streamed), id)),
+            Some(id) if mapping.id_is_unique => Some((mapping.table.clone().unwrap_or_else(streamed), id)),
             _ => None,
         };
-        let schedule =
-            extensions.wal_schedule_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok());
+        let schedule = mapping.wal_schedule_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok());
         Self {
             unique_id,
             width: relation.columns.len(),
             extractions: None,
-            filters: extensions.filters.iter().map(|filter| finder.filter(filter)).collect(),
+            filters: mapping.filters.iter().map(|filter| finder.filter(filter)).collect(),
             body,
-            timestamp: options.table_field_event_timestamp.as_ref().map(|name| finder.typed(name, Role::TIMESTAMP)),
-            due: extensions.due_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok()),
+            timestamp: mapping.timestamp_column.as_ref().map(|name| finder.typed(name, Role::TIMESTAMP)),
+            due: mapping.due_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok()),
             schedule: schedule.map(|column| Schedule { column, described_at: description.read_at }),
-            time_zone: extensions.time_zone.clone(),
+            time_zone: mapping.time_zone.clone(),
             version: version.map(|name| finder.typed(name, Role::VERSION)),
-            key: finder.converted(&options.table_field_event_key, Role::KEY, &connector.key),
-            route: finder.route(options, routes),
-            attributes: transform.as_ref().map(|shared| Arc::new(finder.attributes(options, shared.0.columns()))),
+            key: finder.converted(&mapping.key_column, Role::KEY, &connector.key),
+            route: finder.route(mapping, routes),
+            attributes: transform.as_ref().map(|transform| Arc::new(finder.attributes(mapping, transform.columns()))),
             context: connector.context.clone(),
             topics: TopicCache::default(),
-            checks: ValueChecks::new(options, connector, relation, description),
+            checks: ValueChecks::new(mapping, connector, relation, description),
             table: Arc::clone(&finder.table),
             placed,
         }
@@ -260,8 +259,7 @@ impl Binding {
         documents.chain(filters).chain(record).chain(attributes)
     }
 
-    /// Unstable. Returns the one of the [errors](Self::errors) that is about the key.
-    #[doc(hidden)]
+    /// Returns the one of the [errors](Self::errors) that is about the key.
     #[must_use]
     pub fn key_error(&self) -> Option<&RowError> {
         self.key.as_ref().err()
@@ -365,7 +363,7 @@ impl<'r, 'a> Finder<'r, 'a> {
     fn new(relation: &'r Relation<'a>, description: &'r Description, router: &'r Router) -> Self {
         let schema = if relation.namespace.is_empty() { "pg_catalog" } else { relation.namespace };
         let table = TableName { schema: schema.to_owned(), table: relation.name.to_owned() };
-        let option_keys = &router.extensions.option_keys;
+        let option_keys = &router.mapping.option_keys;
         Self {
             relation,
             description,
@@ -409,29 +407,29 @@ impl<'r, 'a> Finder<'r, 'a> {
         Err(self.unusable(name, role, &format!("expected {accepted}, found {}", column.kind)))
     }
 
-    fn route(&self, options: &Options, routes: &Arc<Routes>) -> Slot<Route> {
-        let routes = match uses_schema(options) {
+    fn route(&self, mapping: &Mapping, routes: &Arc<Routes>) -> Slot<Route> {
+        let routes = match uses_schema(mapping) {
             false => Arc::clone(routes),
-            true => Arc::new(routes.for_schema(options, self.schema).map_err(|error| {
+            true => Arc::new(routes.for_schema(mapping, self.schema).map_err(|error| {
                 RowError::new(format!("[topic_name_invalid] {} has no valid topic: {}", self.table, error.reason))
             })?),
         };
-        let name = &options.route_by_field;
+        let name = &mapping.route_column;
         match routes.only_topic() {
             Some(topic) if !self.has(name) => Ok(Route::Fixed(Arc::clone(topic))),
             _ => Ok(Route::Column(self.typed(name, Role::ROUTE)?, routes)),
         }
     }
 
-    fn attributes(&self, options: &Options, columns: Columns<'_>) -> Slot<AttributeColumns> {
+    fn attributes(&self, mapping: &Mapping, columns: Columns<'_>) -> Slot<AttributeColumns> {
         let find = |name: &str, role| self.find(name, role).map(|(column, _)| column);
         let if_present = |column: Option<(&str, bool)>, role| {
             let column = column.filter(|(name, is_required)| *is_required || self.has(name));
             column.map(|(name, _)| find(name, role)).transpose()
         };
         Ok(AttributeColumns {
-            payload: find(&options.table_field_event_payload, Role::PAYLOAD)?,
-            id: find(&options.table_field_event_id, Role::ID)?,
+            payload: find(&mapping.payload_column, Role::PAYLOAD)?,
+            id: find(&mapping.id_column, Role::ID)?,
             event_type: if_present(columns.event_type, Role::EVENT_TYPE)?,
             version: if_present(columns.version, Role::CONTRACT)?,
         })
@@ -446,12 +444,12 @@ impl<'r, 'a> Finder<'r, 'a> {
         self.relation.columns.iter().any(|column| column.name == name)
     }
 
-    fn body<'f>(&self, options: &Options, fields: impl Iterator<Item = &'f EnvelopeField>) -> Slot<Body> {
-        let name = &options.table_field_event_payload;
+    fn body<'f>(&self, mapping: &Mapping, fields: impl Iterator<Item = &'f EnvelopeField>) -> Slot<Body> {
+        let name = &mapping.payload_column;
         let (column, column_type) = self.find(name, Role::PAYLOAD)?;
-        let fields = if options.is_enveloped() { Some(fields.map(EnvelopeField::schema).collect()) } else { None };
+        let fields = if mapping.is_enveloped() { Some(fields.map(EnvelopeField::schema).collect()) } else { None };
         let names = (self.schema, self.relation.name);
-        Body::new(options, self.connector, names, (column, column_type), fields)
+        Body::new(mapping, self.connector, names, (column, column_type), fields)
             .map_err(|reason| self.unusable(name, Role::PAYLOAD, &reason))
     }
 
@@ -505,9 +503,9 @@ impl<'r, 'a> Finder<'r, 'a> {
         RowError::new(reason)
     }
 
-    fn additional(&self, options: &Options) -> Vec<Placed> {
-        let is_required = options.table_field_additional_missing == Missing::Error;
-        let placements = options.table_fields_additional_placement.iter();
+    fn additional(&self, mapping: &Mapping) -> Vec<Placed> {
+        let is_required = mapping.on_missing_placement == Missing::Error;
+        let placements = mapping.placements.iter();
         let placed = placements.filter(|placement| is_required || self.has(&placement.column));
         placed
             .map(|placement| match &placement.target {

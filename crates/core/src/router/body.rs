@@ -17,7 +17,7 @@ use bytes::Bytes;
 use super::column::Column;
 use super::connector::Connector;
 use super::converted::ConvertedColumn;
-use super::options::Options;
+use super::mapping::Mapping;
 use crate::connect::column::ColumnType;
 use crate::connect::convert::{ConvertError, Converter, Prepared};
 use crate::connect::expand::Expanded;
@@ -115,7 +115,7 @@ impl Body {
     /// Prepares the conversion. `names` is `(schema, table)`, and `fields` holds the additional fields if the value is
     /// an envelope.
     pub(super) fn new(
-        options: &Options,
+        mapping: &Mapping,
         connector: &Connector,
         names: (&str, &str),
         (column, column_type): (Column, ColumnType),
@@ -138,8 +138,8 @@ impl Body {
         Ok(Self {
             payload,
             converter: connector.value.clone(),
-            tombstone_on_empty: options.route_tombstone_on_empty_payload,
-            expansion: options.expansion().map(|settings| (settings, options.table_field_event_payload.clone())),
+            tombstone_on_empty: mapping.empty_payload_is_tombstone,
+            expansion: mapping.expansion().map(|settings| (settings, mapping.payload_column.clone())),
             envelope,
         })
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::connector::Connector;
-use super::options::Options;
+use super::mapping::Mapping;
 use super::placement::Target;
 use crate::connect::column::{ColumnType, Labels};
 use crate::protocol::pgoutput::{Cell, Relation};
@@ -24,18 +24,15 @@ pub(crate) struct ValueChecks {
 
 impl ValueChecks {
     pub(super) fn new(
-        options: &Options,
+        mapping: &Mapping,
         connector: &Connector,
         relation: &Relation<'_>,
         description: &Description,
     ) -> Self {
-        let placed = options.table_fields_additional_placement.iter();
+        let placed = mapping.placements.iter();
         let placed = placed.filter(|placement| !matches!(placement.target, Target::Partition));
         let mut published: Vec<&str> = placed.map(|placement| placement.column.as_str()).collect();
-        published.extend(
-            [&options.table_field_event_id, &options.table_field_event_key, &options.table_field_event_payload]
-                .map(String::as_str),
-        );
+        published.extend([&mapping.id_column, &mapping.key_column, &mapping.payload_column].map(String::as_str));
         let mut checks = Self::default();
         for (index, column) in relation.columns.iter().enumerate() {
             if !published.contains(&column.name) {

@@ -2,7 +2,6 @@
 
 /// The kind of source that an outbox's events come from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Input {
     /// Inserts into one table.
     #[default]
@@ -15,7 +14,6 @@ pub enum Input {
 
 /// The router's settings that Debezium's router does not have.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Extensions {
     /// Where the events come from.
     pub input: Input,
@@ -30,54 +28,38 @@ pub struct Extensions {
     /// Whether a dead letter must never fall back to the whole row. If the table has no key, the event ID is the
     /// [reference](crate::dlq::Keep::Reference).
     pub requires_reference: bool,
-    /// Unstable. The zone in which a `timestamp` column gives the record timestamp. Without one, it is UTC.
-    #[doc(hidden)]
+    /// The zone in which a `timestamp` column gives the record timestamp. Without one, it is UTC.
     pub time_zone: Option<super::time_zone::TimeZone>,
-    /// Unstable. The column with a scheduled row's due time, which replaces an earlier record timestamp.
-    #[doc(hidden)]
+    /// The column with a scheduled row's due time, which replaces an earlier record timestamp.
     pub due_column: Option<String>,
     /// In WAL mode, the column in which a writer would schedule a row for poll mode.
     pub wal_schedule_column: Option<String>,
-    /// Unstable. The values that are read from inside JSON columns. Each hides a column with its name.
-    #[doc(hidden)]
+    /// The values that are read from inside JSON columns. Each hides a column with its name.
     pub json_fields: Vec<super::json_field::JsonField>,
-    /// Unstable. The names and values of the headers that every record gets.
-    #[doc(hidden)]
+    /// The names and values of the headers that every record gets.
     pub constant_headers: Vec<(String, String)>,
-    /// Unstable. Whether the records have no key.
-    #[doc(hidden)]
+    /// Whether the records have no key.
     pub is_keyless: bool,
-    /// Unstable. The name of the outbox's function in the schema `walpost`, unless it is `enqueue`.
-    #[doc(hidden)]
+    /// The name of the outbox's function in the schema `walpost`, unless it is `enqueue`.
     pub enqueue_function: Option<String>,
-    /// Unstable. Whether the W3C baggage in the trace column becomes a header too.
-    #[doc(hidden)]
+    /// Whether the W3C baggage in the trace column becomes a header too.
     pub trace_baggage: bool,
-    /// Unstable. The column or JSON field that holds an event's type.
-    #[doc(hidden)]
+    /// The column or JSON field that holds an event's type.
     pub type_column: String,
-    /// Unstable. Whether each record gets the [header](super::own_headers::TYPE_HEADER) with its event's type.
-    #[doc(hidden)]
+    /// Whether each record gets the [header](super::own_headers::TYPE_HEADER) with its event's type.
     pub has_type_header: bool,
-    /// Unstable. Whether rows are ordered and parked by their key alone.
-    #[doc(hidden)]
+    /// Whether rows are ordered and parked by their key alone.
     pub orders_across_topics: bool,
-    /// Unstable. Whether each record gets the [mark](super::own_headers::unique_id) of a unique event ID.
-    #[doc(hidden)]
+    /// Whether each record gets the [mark](super::own_headers::unique_id) of a unique event ID.
     pub id_is_unique: bool,
-    /// Unstable. The configured table, unless it is a pattern. The stream can use a former name.
-    #[doc(hidden)]
+    /// The configured table, unless it is a pattern. The stream can use a former name.
     pub table: Option<crate::table::TableName>,
-    /// Unstable. Pairs of a router option and the key that messages name instead, because the user's file lacks the option.
-    #[doc(hidden)]
+    /// Pairs of a router option and the key that messages name instead, because the user's file lacks the option.
     pub option_keys: Vec<(&'static str, &'static str)>,
-    /// Unstable. Only the rows that pass all these filters are published.
-    #[doc(hidden)]
+    /// Only the rows that pass all these filters are published.
     pub filters: Vec<super::filter::Filter>,
-    /// Unstable. The body and the headers that the configuration defines.
-    #[doc(hidden)]
+    /// The body and the headers that the configuration defines.
     pub shape: super::shape::Shape,
-    /// Unstable. What happens to a route before the router's replacement gets it.
-    #[doc(hidden)]
+    /// What happens to a route before the router's replacement gets it.
     pub route_mapping: super::topic::RouteMapping,
 }

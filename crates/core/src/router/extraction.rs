@@ -6,10 +6,11 @@ use super::binding::{Binding, Slot};
 use super::column::Column;
 use super::event::Event;
 use super::json_field::{Found, JsonField, Source};
-use super::{Routed, Router, present};
+use super::{Router, present};
 use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::protocol::pgoutput::Cell;
+use crate::record::Record;
 
 /// The source of one appended column.
 #[derive(Debug)]
@@ -20,37 +21,33 @@ pub(super) enum Extraction {
 }
 
 impl Router {
-    /// Unstable. Returns where the value with this name comes from.
-    #[doc(hidden)]
+    /// Returns where the value with this name comes from.
     #[must_use]
     pub fn source<'a>(&'a self, name: &'a str) -> Source<'a> {
-        if self.extensions.is_keyless && name == self.options.table_field_event_key {
+        if self.mapping.is_keyless && name == self.mapping.key_column {
             return Source::Null;
         }
-        let field = self.extensions.json_fields.iter().find(|field| field.name == name);
+        let field = self.mapping.json_fields.iter().find(|field| field.name == name);
         field.map_or(Source::Column(name), Source::Json)
     }
 
-    /// Unstable. Returns whether the field with this name may be an object or an array.
-    #[doc(hidden)]
+    /// Returns whether the field with this name may be an object or an array.
     #[must_use]
     pub fn reads_as_document(&self, name: &str) -> bool {
-        let containers = [&self.extensions.headers_column, &self.extensions.trace_column];
-        name == self.options.table_field_event_payload
-            || containers.iter().any(|column| column.as_deref() == Some(name))
+        let containers = [&self.mapping.headers_column, &self.mapping.trace_column];
+        name == self.mapping.payload_column || containers.iter().any(|column| column.as_deref() == Some(name))
     }
 
-    /// Unstable. Returns whether only `[outbox.body]` or `[outbox.headers]` uses a name. They read a JSON field from
+    /// Returns whether only `[outbox.body]` or `[outbox.headers]` uses a name. They read a JSON field from
     /// its document themselves, so it may have any JSON type.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_only_in_shape(&self, name: &str) -> bool {
         let is_used_otherwise = self.required_names().contains(&name) || self.optional_names().any(|used| used == name);
-        self.extensions.shape.names().contains(&name) && !is_used_otherwise
+        self.mapping.shape.names().contains(&name) && !is_used_otherwise
     }
 
     pub(crate) fn appends_columns(&self) -> bool {
-        self.extensions.is_keyless || !self.extensions.json_fields.is_empty()
+        self.mapping.is_keyless || !self.mapping.json_fields.is_empty()
     }
 
     #[inline(never)]
@@ -59,7 +56,7 @@ impl Router {
         extractions: &[Extraction],
         binding: &mut Binding,
         event: &Event<'_>,
-    ) -> Result<Routed, RouteError> {
+    ) -> Result<Record, RouteError> {
         let mut values = Vec::with_capacity(extractions.len());
         for extraction in extractions {
             values.push(match extraction {
@@ -81,8 +78,8 @@ impl Router {
         let name = &field.name;
         let found = column.text(event)?.map_or(Ok(Found::Nothing), |text| field.read(text));
         // A missing payload would otherwise become a tombstone, which deletes its key from a compacted topic.
-        let is_required = [&self.options.table_field_event_payload, &self.options.table_field_event_id].contains(&name);
-        let is_key = *name == self.options.table_field_event_key;
+        let is_required = [&self.mapping.payload_column, &self.mapping.id_column].contains(&name);
+        let is_key = *name == self.mapping.key_column;
         let problem = match found {
             Ok(Found::Scalar(value)) => return Ok(Some(value)),
             Ok(Found::Container(value)) if self.reads_as_document(name) => return Ok(Some(value)),

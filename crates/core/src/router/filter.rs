@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Selects an outbox's rows by the text of their columns.
 //!
 //! Table reads apply the same rules in SQL, and pruning relies on both giving the same result.

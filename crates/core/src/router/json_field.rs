@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads a value from inside a JSON column.
 //!
 //! A path is followed as PostgreSQL's `#>>` follows it, because indexes and queries must find the same value.

@@ -1,15 +1,13 @@
-//! Parses and validates the router's options.
+//! Parses the options of Debezium's router into a mapping.
 
 mod former;
 mod known;
-mod types;
 
 use former::FORMER;
 pub use former::FormerName;
 use known::KNOWN;
-pub(super) use types::DEFAULT_REGEX;
-pub use types::{InvalidOperation, Missing, Options};
 
+use super::mapping::Mapping;
 use super::placement::Placement;
 use crate::connect::expand;
 pub use crate::connect::expand::{EmptyArrayBehavior, FieldNameAdjustment, NullBehavior};
@@ -17,7 +15,7 @@ use crate::util::nearest::nearest;
 use crate::util::options;
 use crate::util::options::{KnownOption, OptionError, Parsed};
 
-impl Options {
+impl Mapping {
     /// Returns every option of Debezium's router, in the order of its documentation.
     #[must_use]
     pub fn known() -> &'static [KnownOption<Self>] {
@@ -50,15 +48,15 @@ impl Options {
 
     /// Returns whether the value is an envelope, which is the case if any column has the `envelope` placement.
     pub(super) fn is_enveloped(&self) -> bool {
-        self.table_fields_additional_placement.iter().any(Placement::is_envelope)
+        self.placements.iter().any(Placement::is_envelope)
     }
 
     /// Returns the JSON expansion settings, if expansion is enabled.
     pub(super) fn expansion(&self) -> Option<expand::Settings> {
-        self.table_expand_json_payload.then_some(expand::Settings {
-            nulls: self.table_json_payload_null_behavior,
-            empty_arrays: self.table_json_payload_empty_array_behavior,
-            names: self.field_name_adjustment_mode,
+        self.expands_payload.then_some(expand::Settings {
+            nulls: self.expanded_nulls,
+            empty_arrays: self.expanded_empty_arrays,
+            names: self.expanded_names,
         })
     }
 
@@ -75,38 +73,37 @@ impl Options {
     /// Returns a warning for each non-default option that has no effect, given the other options.
     fn no_effect_warnings(&self) -> Vec<String> {
         let default = Self::default();
-        let unexpanded = !self.table_expand_json_payload;
+        let unexpanded = !self.expands_payload;
         let ineffective = [
             (
                 "table.field.event.type",
-                self.table_field_event_type != default.table_field_event_type,
+                self.unread_type_column != default.unread_type_column,
                 "Debezium defines it but never reads it; list the column in \"table.fields.additional.placement\" \
                  instead",
             ),
             (
                 "table.field.event.schema.version",
-                self.table_field_event_schema_version.is_some() && !self.is_enveloped(),
+                self.schema_version_column.is_some() && !self.is_enveloped(),
                 "it applies only to envelopes, and no column has the envelope placement",
             ),
             (
                 "tracing.with.context.field.only",
-                !self.tracing_with_context_field_only,
+                !self.traces_only_with_context,
                 "walpost traces only rows that have a trace context",
             ),
             (
                 "table.json.payload.null.behavior",
-                unexpanded && self.table_json_payload_null_behavior != default.table_json_payload_null_behavior,
+                unexpanded && self.expanded_nulls != default.expanded_nulls,
                 NEEDS_EXPANSION,
             ),
             (
                 "table.json.payload.empty.array.behavior",
-                unexpanded
-                    && self.table_json_payload_empty_array_behavior != default.table_json_payload_empty_array_behavior,
+                unexpanded && self.expanded_empty_arrays != default.expanded_empty_arrays,
                 NEEDS_EXPANSION,
             ),
             (
                 "field.name.adjustment.mode",
-                unexpanded && self.field_name_adjustment_mode != default.field_name_adjustment_mode,
+                unexpanded && self.expanded_names != default.expanded_names,
                 NEEDS_EXPANSION,
             ),
         ];

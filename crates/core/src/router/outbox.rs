@@ -29,7 +29,7 @@ impl Outbox {
     /// Returns where the events come from.
     #[must_use]
     pub fn input(&self) -> Input {
-        self.router.extensions().input
+        self.router.mapping().input
     }
 
     /// Returns whether this outbox is a pattern that matches the table.
@@ -56,16 +56,14 @@ pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     rest.and_then(|rest| middle.split('*').try_fold(rest, |rest, part| Some(rest.split_once(part)?.1))).is_some()
 }
 
-/// Unstable. Returns whether a table has this name, or matches it as a pattern.
+/// Returns whether a table has this name, or matches it as a pattern.
 #[must_use]
-#[doc(hidden)]
 pub fn covers(pattern: &TableName, table: &TableName) -> bool {
     matches(&pattern.schema, &table.schema) && matches(&pattern.table, &table.table)
 }
 
-/// Unstable. Returns the outbox of a table: its own, or else that of the first pattern that matches.
+/// Returns the outbox of a table: its own, or else that of the first pattern that matches.
 #[must_use]
-#[doc(hidden)]
 pub fn of_table<'a>(outboxes: &'a [Outbox], table: &TableName) -> Option<&'a Outbox> {
     let by_pattern = || outboxes.iter().find(|outbox| outbox.matches(&table.schema, &table.table));
     outboxes.iter().find(|outbox| outbox.table == *table).or_else(by_pattern)

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The headers in which the router passes facts to a destination.
 
 use crate::record::Header;

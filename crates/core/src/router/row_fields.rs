@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Options;
+use super::Mapping;
 use super::json_field::Source;
 use super::outbox::{self, Outboxes};
 use crate::dlq::{Cause, DeadLetter, KeyTexts, ParkingKey, WalRow};
@@ -73,13 +73,13 @@ impl RowFields {
     /// Returns the key and route text, or `None` if the row has no key.
     pub(crate) fn key_texts(&self, row: &WalRow) -> Option<KeyTexts> {
         let (key, route) = row.key_texts()?;
-        let key = self.value(row, |options| &options.table_field_event_key, key)?;
-        let route = route.and_then(|route| self.value(row, |options| &options.route_by_field, route));
+        let key = self.value(row, |mapping| &mapping.key_column, key)?;
+        let route = route.and_then(|route| self.value(row, |mapping| &mapping.route_column, route));
         Some((key, route))
     }
 
     pub(crate) fn event_id(&self, row: &WalRow) -> Option<String> {
-        let id = self.value(row, |options| &options.table_field_event_id, row.id_text()?)?;
+        let id = self.value(row, |mapping| &mapping.id_column, row.id_text()?)?;
         Some(WalRow::shortened_id(&id))
     }
 
@@ -100,10 +100,10 @@ impl RowFields {
     }
 
     /// Returns the value that an option names, given the text of its column.
-    fn value(&self, row: &WalRow, option: fn(&Options) -> &str, text: Bytes) -> Option<Bytes> {
+    fn value(&self, row: &WalRow, option: fn(&Mapping) -> &str, text: Bytes) -> Option<Bytes> {
         let outbox = self.has_fields.then(|| outbox::of_table(&self.outboxes, &row.head.table));
         let Some(outbox) = outbox.flatten() else { return Some(text) };
-        match outbox.router.source(option(outbox.router.options())) {
+        match outbox.router.source(option(outbox.router.mapping())) {
             Source::Column(_) => Some(text),
             source => source.scalar(&text).map(|value| value.into_owned().into()),
         }

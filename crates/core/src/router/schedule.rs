@@ -5,7 +5,7 @@ use super::event::Event;
 use super::time_zone::TimeZone;
 use crate::codes;
 use crate::diagnostics::row_error::RowError;
-use crate::problem::Diagnostic;
+use crate::problem::Problem;
 use crate::time::Timestamp;
 
 /// A row is scheduled only if its time is further ahead than this, because a writer may take "now" from its own clock.
@@ -30,7 +30,7 @@ impl Schedule {
         }
         let due = Timestamp::from_unix_micros(due_ms.saturating_mul(1000));
         let due = due.map_or_else(|| "the far future".to_owned(), Timestamp::to_rfc3339);
-        let failure = Diagnostic::new(codes::ROW_SCHEDULED, format!("the row is scheduled for {due}"))
+        let failure = Problem::new(codes::ROW_SCHEDULED, format!("the row is scheduled for {due}"))
             .cause("only poll mode can wait for that time")
             .hint("replay the event then, or drop it");
         Err(RowError::new(failure.to_string()))

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Describes a record's body and headers, as `[outbox.body]` and `[outbox.headers]` define them.
 //!
 //! A shape has only constants and columns, so a row gives the same bytes whenever it is routed.

@@ -11,8 +11,9 @@ mod topics;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::{Connector, Options, Routed, Router};
+use super::{Connector, Mapping, Router};
 use crate::connect;
+use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::position::{Identity, Timeline};
 use crate::protocol::lsn::Lsn;
@@ -74,13 +75,17 @@ fn relation<'a>(row: &[Field<'a>]) -> Relation<'a> {
     Relation { id: 16_400, namespace: "shop", name: "Outbox", replica_identity: b'd', columns }
 }
 
+fn mapping(options: Pairs<'_>) -> Mapping {
+    Mapping::from_pairs(options.iter().copied()).unwrap().options
+}
+
 fn router(options: Pairs<'_>) -> Router {
-    Router::new(Options::from_pairs(options.iter().copied()).unwrap().options).unwrap()
+    Router::new(mapping(options)).unwrap()
 }
 
 /// Returns a router whose connector has the `connect` options.
 fn router_with_connector(options: Pairs<'_>, connect: Pairs<'_>) -> Router {
-    let options = Options::from_pairs(options.iter().copied()).unwrap().options;
+    let options = Mapping::from_pairs(options.iter().copied()).unwrap().options;
     let connect = connect::Options::from_pairs(connect.iter().copied()).unwrap().options;
     Router::of_connector(options, Connector::new(connect, "run").unwrap()).unwrap()
 }
@@ -107,7 +112,7 @@ fn route_with(router: &Router, description: &Description, row: &[Field<'_>]) -> 
     };
     let cells: SmallVec<[Cell<'_>; 16]> = row.iter().map(|field| cell(field.2)).collect();
     let mut binding = router.bind(&relation(row), description);
-    let Routed::Record(record) = router.route(&mut binding, &event(&cells, &frame))?;
+    let record = router.route(&mut binding, &event(&cells, &frame)).map_err(RouteError::into_rejection)?;
     Ok(record)
 }
 

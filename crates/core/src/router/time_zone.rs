@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Converts the local times of `timestamp` columns to Unix time.
 
 use std::fmt::Debug;

@@ -1,11 +1,9 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Maps the value of the route column to a topic name, and caches the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::options::{DEFAULT_REGEX, Options};
+use super::mapping::{DEFAULT_REGEX, Mapping};
 use crate::connect::java_regex::{Pattern, RegexError, Replacement, StepLimit};
 use crate::util::options::OptionError;
 use crate::util::quotable::is_quotable;
@@ -16,8 +14,8 @@ const SCHEMA: &str = "${schema}";
 
 /// Returns whether the topic depends on the table's schema. A regex group of the same name takes precedence.
 #[must_use]
-pub fn uses_schema(options: &Options) -> bool {
-    options.route_topic_replacement.contains(SCHEMA) && !options.route_topic_regex.contains("(?<schema>")
+pub fn uses_schema(mapping: &Mapping) -> bool {
+    mapping.topic_replacement.contains(SCHEMA) && !mapping.route_regex.contains("(?<schema>")
 }
 
 /// `[outbox.topics]` and `{route|lower}`. With either, several routes can share a topic.
@@ -70,7 +68,7 @@ impl Rename {
 #[derive(Debug)]
 pub(super) struct Routes {
     rename: Option<Arc<Rename>>,
-    mapping: RouteMapping,
+    listed: RouteMapping,
     pattern: Pattern,
     /// If the replacement is invalid, values that match the pattern fail with this message. Other values still route.
     replacement: Result<Replacement, String>,
@@ -84,42 +82,34 @@ pub(super) struct Routes {
 impl Routes {
     /// Compiles the routes. A sample name stands in for the schema, so they are valid for routing only if the topic
     /// does not [use the schema](uses_schema).
-    pub(super) fn new(
-        options: &Options,
-        rename: Option<Arc<Rename>>,
-        mapping: RouteMapping,
-    ) -> Result<Self, OptionError> {
-        Self::compile(options, rename, mapping, "schema")
+    pub(super) fn new(mapping: &Mapping) -> Result<Self, OptionError> {
+        let rename = mapping.regex_router.as_ref().map(|(regex, replacement)| Rename::new(regex, replacement));
+        Self::compile(mapping, rename.transpose()?.map(Arc::new), "schema")
     }
 
     /// Returns the routes for the tables of one schema.
-    pub(super) fn for_schema(&self, options: &Options, schema: &str) -> Result<Self, OptionError> {
-        Self::compile(options, self.rename.clone(), self.mapping.clone(), schema)
+    pub(super) fn for_schema(&self, mapping: &Mapping, schema: &str) -> Result<Self, OptionError> {
+        Self::compile(mapping, self.rename.clone(), schema)
     }
 
-    fn compile(
-        options: &Options,
-        rename: Option<Arc<Rename>>,
-        mapping: RouteMapping,
-        schema: &str,
-    ) -> Result<Self, OptionError> {
+    fn compile(mapping: &Mapping, rename: Option<Arc<Rename>>, schema: &str) -> Result<Self, OptionError> {
         let literal = schema.replace('\\', r"\\").replace('$', r"\$");
-        let text = &options.route_topic_replacement;
-        let text = if uses_schema(options) { text.replace(SCHEMA, &literal) } else { text.clone() };
-        let pattern = Pattern::new(&options.route_topic_regex).map_err(|refusal| OptionError {
+        let text = &mapping.topic_replacement;
+        let text = if uses_schema(mapping) { text.replace(SCHEMA, &literal) } else { text.clone() };
+        let pattern = Pattern::new(&mapping.route_regex).map_err(|refusal| OptionError {
             option: "route.topic.regex".into(),
-            reason: invalid_option_message(&options.route_topic_regex, &refusal),
+            reason: invalid_option_message(&mapping.route_regex, &refusal),
         })?;
         let replacement = Replacement::new(&text, &pattern)
-            .map_err(|refusal| invalid_option_message(&options.route_topic_replacement, &refusal));
+            .map_err(|refusal| invalid_option_message(&mapping.topic_replacement, &refusal));
         if let Err(reason) = &replacement
             && matches_everything(&pattern)
         {
             return Err(OptionError::new("route.topic.replacement", reason.clone()));
         }
-        let is_default = options.route_topic_regex == DEFAULT_REGEX;
+        let is_default = mapping.route_regex == DEFAULT_REGEX;
         let fixed = match &replacement {
-            Ok(replacement) if is_default && mapping.topics.is_empty() => replacement.fixed(),
+            Ok(replacement) if is_default && mapping.route_mapping.topics.is_empty() => replacement.fixed(),
             _ => None,
         };
         let fixed = fixed.and_then(|topic| renamed(rename.as_deref(), topic.to_owned()).ok());
@@ -131,7 +121,7 @@ impl Routes {
             }
             None => None,
         };
-        Ok(Self { rename, mapping, pattern, replacement, is_default, only })
+        Ok(Self { rename, listed: mapping.route_mapping.clone(), pattern, replacement, is_default, only })
     }
 
     /// Returns the topic if the options send every value to the same one.
@@ -141,7 +131,7 @@ impl Routes {
 
     /// Returns whether each value is certain to have a topic of its own.
     pub(super) fn has_distinct_topics(&self) -> bool {
-        self.is_default && self.rename.is_none() && self.only.is_none() && self.mapping.is_empty()
+        self.is_default && self.rename.is_none() && self.only.is_none() && self.listed.is_empty()
     }
 
     /// Returns a warning if the replacement is invalid. `new` allows that when the pattern matches only some values.
@@ -154,13 +144,13 @@ impl Routes {
     }
 
     fn mapped_name(&self, route: &str) -> Result<String, String> {
-        match self.mapping.topics.get(route) {
+        match self.listed.topics.get(route) {
             Some(topic) => Ok(topic.clone()),
-            None if self.mapping.rejects_unlisted => {
+            None if self.listed.rejects_unlisted => {
                 let value = if is_quotable(route) { format!("the value {route:?}") } else { "a value".to_owned() };
                 Err(format!("[route_unlisted] has {value}, which [outbox.topics] does not list; add it there"))
             }
-            None if self.mapping.lowers_case => self.name(&route.to_ascii_lowercase()),
+            None if self.listed.lowers_case => self.name(&route.to_ascii_lowercase()),
             None => self.name(route),
         }
     }
@@ -277,15 +267,12 @@ mod tests {
     use std::sync::Arc;
 
     use super::{Routes, TopicCache};
-    use crate::router::Options;
+    use crate::router::Mapping;
 
     fn routes(regex: &str, replacement: &str) -> Routes {
-        let options = Options {
-            route_topic_regex: regex.to_owned(),
-            route_topic_replacement: replacement.to_owned(),
-            ..Options::default()
-        };
-        Routes::new(&options, None, super::RouteMapping::default()).unwrap()
+        let mapping =
+            Mapping { route_regex: regex.to_owned(), topic_replacement: replacement.to_owned(), ..Mapping::default() };
+        Routes::new(&mapping).unwrap()
     }
 
     #[test]
@@ -321,15 +308,12 @@ mod tests {
         assert!(error.contains("route.topic.replacement") && error.contains("routedByValue"), "{error}");
         assert!(routes.warning().is_some_and(|warning| warning.contains("routedByValue")));
         for regex in [super::DEFAULT_REGEX, "(.*)", "(?<name>.+)", "(?s).*"] {
-            let options = Options {
-                route_topic_regex: regex.to_owned(),
-                route_topic_replacement: "t.${nobody}".to_owned(),
-                ..Options::default()
+            let mapping = Mapping {
+                route_regex: regex.to_owned(),
+                topic_replacement: "t.${nobody}".to_owned(),
+                ..Mapping::default()
             };
-            assert!(
-                Routes::new(&options, None, super::RouteMapping::default()).is_err(),
-                "{regex} matches every value"
-            );
+            assert!(Routes::new(&mapping).is_err(), "{regex} matches every value");
         }
     }
 

@@ -1,13 +1,12 @@
 //! The hook through which an outbox's events are validated, redacted and encoded.
 
 use std::fmt::{Debug, Write as _};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use super::binding::Binding;
 use super::column::Column;
 use super::event::Event;
-use super::{Routed, Router, body, present};
+use super::{Router, body, present};
 use crate::connect::postgres_text::{Kind, parse_bytea};
 use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
@@ -23,14 +22,8 @@ pub trait Transform: Debug + Send + Sync {
     /// Returns the record for an event.
     ///
     /// # Errors
-    /// The event cannot be published. After a [pending](RowError::pending) error, the same event is passed again.
-    fn apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RowError>;
-
-    /// Unstable. Like [`apply`](Self::apply), with a typed error.
-    #[doc(hidden)]
-    fn try_apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RouteError> {
-        self.apply(event, route).map_err(RouteError::from_released)
-    }
+    /// The event cannot be published. After [`RouteError::Pending`], the same event is passed again.
+    fn apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RouteError>;
 }
 
 /// Builds the router's record, from another payload if it is given one.
@@ -38,7 +31,6 @@ pub type Route<'a> = dyn FnMut(Option<&[u8]>) -> Result<Record, RowError> + 'a;
 
 /// The columns that a transform reads. Each name comes with whether the table must have the column.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Columns<'a> {
     /// The event's type.
     pub event_type: Option<(&'a str, bool)>,
@@ -48,7 +40,6 @@ pub struct Columns<'a> {
 
 /// The values that a transform reads. Each is `None` if its column is NULL or missing.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Attributes<'a> {
     /// The event ID.
     pub id: Option<&'a [u8]>,
@@ -61,13 +52,6 @@ pub struct Attributes<'a> {
     /// When the event's transaction committed.
     pub commit_time: Timestamp,
 }
-
-#[derive(Debug, Clone)]
-pub(super) struct SharedTransform(pub(super) Arc<dyn Transform>);
-
-// `Router` was released with these traits. A transform keeps no state from one row to the next, other than a cache.
-impl UnwindSafe for SharedTransform {}
-impl RefUnwindSafe for SharedTransform {}
 
 /// The columns of [`Attributes`] in one relation.
 #[derive(Debug)]
@@ -82,11 +66,10 @@ impl Router {
     /// Runs `transform` for every row.
     #[must_use]
     pub fn with_transform(self, transform: Arc<dyn Transform>) -> Self {
-        Self { transform: Some(SharedTransform(transform)), ..self }
+        Self { transform: Some(transform), ..self }
     }
 
-    /// Unstable. Removes the transform.
-    #[doc(hidden)]
+    /// Removes the transform.
     #[must_use]
     pub fn without_transform(self) -> Self {
         Self { transform: None, ..self }
@@ -101,7 +84,7 @@ impl Router {
     /// Returns the transform's columns that are required, or those that are not.
     pub(super) fn transform_columns(&self, are_required: bool) -> impl Iterator<Item = &str> {
         let Columns { event_type, version } =
-            self.transform.as_ref().map(|shared| shared.0.columns()).unwrap_or_default();
+            self.transform.as_ref().map(|transform| transform.columns()).unwrap_or_default();
         let columns = event_type.into_iter().chain(version);
         columns.filter(move |(_, is_required)| *is_required == are_required).map(|(name, _)| name)
     }
@@ -112,16 +95,15 @@ impl Router {
         transform: &dyn Transform,
         binding: &mut Binding,
         event: &Event<'_>,
-    ) -> Result<Routed, RouteError> {
+    ) -> Result<Record, RouteError> {
         let columns =
             binding.attributes.clone().ok_or_else(|| RowError::new("[unexpected] the row has another binding"))?;
         let AttributeColumns { id, payload: column, event_type, version } = present(&*columns)?;
-        let mut route =
-            |event: &Event<'_>| Self::record::<RowError>(binding, event).map(|Routed::Record(record)| record);
+        let mut route = |event: &Event<'_>| Self::record::<RowError>(binding, event);
         let text = |column: &Option<Column>| column.as_ref().map_or(Ok(None), |column| column.text(event));
         let is_bytea = column.kind == Kind::Bytea;
         let bytes = if is_bytea { column.parse(event, parse_bytea)? } else { None };
-        let is_tombstone = |text: &[u8]| self.options.route_tombstone_on_empty_payload && body::is_blank(text);
+        let is_tombstone = |text: &[u8]| self.mapping.empty_payload_is_tombstone && body::is_blank(text);
         let attributes = Attributes {
             id: id.text(event)?,
             event_type: text(event_type)?,
@@ -129,7 +111,7 @@ impl Router {
             payload: bytes.as_deref().or(column.text(event)?.filter(|text| !is_tombstone(text))),
             commit_time: event.commit_time,
         };
-        let record = transform.try_apply(&attributes, &mut |payload| {
+        transform.apply(&attributes, &mut |payload| {
             let Some(payload) = payload else { return route(event) };
             let hex = is_bytea.then(|| bytea_text(payload));
             let mut cells = event.cells.to_vec();
@@ -137,8 +119,7 @@ impl Router {
                 *cell = Cell::Text(hex.as_ref().map_or(payload, String::as_bytes));
             }
             route(&Event { cells: &cells, ..*event })
-        });
-        record.map(Routed::Record)
+        })
     }
 }
 

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The request for a table's current name, and its answer.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Formats counts for messages.
 
 /// Formats a count with its noun, whose plural must end in `s`.

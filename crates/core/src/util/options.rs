@@ -31,8 +31,7 @@ pub struct OptionError {
 }
 
 impl OptionError {
-    /// Unstable. Creates an error.
-    #[doc(hidden)]
+    /// Creates an error.
     pub fn new(option: impl Into<Cow<'static, str>>, reason: impl Into<String>) -> Self {
         Self { option: option.into(), reason: reason.into() }
     }

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Decides whether a message may quote the value of a column that should hold a name, such as a route or a status.
 //!
 //! A wrong configuration or a faulty writer can put a payload there, and messages never quote one.

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Kafka's rule for topic names (`org.apache.kafka.common.internals.Topic.validate`).
 
 /// The maximum length of a name.

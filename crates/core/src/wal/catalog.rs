@@ -39,7 +39,7 @@ use crate::record::Record;
 use crate::router::event::Event;
 use crate::router::outbox::{self, Outbox, Outboxes};
 use crate::router::row_fields::RowFields;
-use crate::router::{Binding, Input, Routed};
+use crate::router::{Binding, Input};
 use crate::table::TableName;
 use crate::table::description::Description;
 
@@ -202,15 +202,7 @@ impl Catalog {
     ///
     /// # Errors
     /// Fails if the row still cannot be routed.
-    pub fn reroute(&self, dead_letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
-        self.try_reroute(dead_letter, description).map_err(RouteError::into_released)
-    }
-
-    pub(crate) fn try_reroute(
-        &self,
-        dead_letter: &DeadLetter,
-        description: &Description,
-    ) -> Result<Record, RouteError> {
+    pub fn reroute(&self, dead_letter: &DeadLetter, description: &Description) -> Result<Record, RouteError> {
         let relation = Message::parse(&dead_letter.row.relation);
         // A parked row of a renamed table is stored under the former name.
         let by_name_in_wal = || {
@@ -223,7 +215,7 @@ impl Catalog {
             return dead_letter.record.clone().ok_or_else(|| RowError::new(reason).into());
         };
         // The stored record may be older than the transform's rules or the filters, and so contain what they keep out.
-        let has_rules = outbox.router.has_transform() || !outbox.router.extensions().filters.is_empty();
+        let has_rules = outbox.router.has_transform() || !outbox.router.mapping().filters.is_empty();
         let stored = if has_rules { None } else { dead_letter.record.as_ref() };
         let insert = Message::parse(&dead_letter.row.insert);
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
@@ -247,7 +239,7 @@ impl Catalog {
             cells: &insert.new.cells,
             frame: &dead_letter.row.insert,
         };
-        let Routed::Record(record) = outbox.router.try_route(&mut binding, &event)?;
+        let record = outbox.router.route(&mut binding, &event)?;
         binding.reject_scheduled(&event, dead_letter.commit_time)?;
         Ok(record)
     }

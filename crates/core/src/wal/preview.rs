@@ -6,12 +6,10 @@ use bytes::Bytes;
 
 use super::catalog::{Catalog, Lookup};
 use crate::diagnostics::route_error::RouteError;
-use crate::diagnostics::row_error::RowError;
 use crate::position::{Identity, NO_TIMELINE};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Message, ParseError};
 use crate::record::Record;
-use crate::router::Routed;
 use crate::router::event::Event;
 use crate::router::outbox::Outboxes;
 use crate::table::TableName;
@@ -33,8 +31,7 @@ impl Preview {
         Self { catalog: Catalog::new(outboxes), commit: (identity, Timestamp::default()) }
     }
 
-    /// Unstable. Recognizes these outboxes by their OIDs, also under an earlier name.
-    #[doc(hidden)]
+    /// Recognizes these outboxes by their OIDs, also under an earlier name.
     #[must_use]
     pub fn with_relations(self, names: BTreeMap<u32, TableName>) -> Self {
         Self { catalog: self.catalog.with_relations(names), ..self }
@@ -55,14 +52,7 @@ impl Preview {
     ///
     /// # Errors
     /// The message is not valid pgoutput.
-    pub fn apply(&mut self, frame: &Bytes) -> Result<Option<Result<Record, RowError>>, ParseError> {
-        let routed = self.try_apply(frame)?;
-        Ok(routed.map(|routed| routed.map_err(RouteError::into_released)))
-    }
-
-    /// Unstable. Like [`apply`](Self::apply), with a typed error.
-    #[doc(hidden)]
-    pub fn try_apply(&mut self, frame: &Bytes) -> Result<Option<Result<Record, RouteError>>, ParseError> {
+    pub fn apply(&mut self, frame: &Bytes) -> Result<Option<Result<Record, RouteError>>, ParseError> {
         let (identity, commit_time) = self.commit;
         match &Message::parse(frame)? {
             Message::Begin(begin) => {
@@ -73,10 +63,10 @@ impl Preview {
             Message::Insert(insert) => {
                 let event = Event { identity, commit_time, cells: &insert.new.cells, frame };
                 let routed = match self.catalog.outbox_of(insert.relation) {
-                    Some(Lookup::Outbox { outbox, binding, .. }) => Some(outbox.router.try_route(binding, &event)),
+                    Some(Lookup::Outbox { outbox, binding, .. }) => Some(outbox.router.route(binding, &event)),
                     _ => None,
                 };
-                return Ok(self.count(routed.map(|routed| routed.map(|Routed::Record(record)| record))));
+                return Ok(self.count(routed.map(|routed| routed)));
             }
             Message::Logical(message) if message.is_transactional() => {
                 if let Some(outbox) = self.catalog.message_outbox(message.prefix) {
@@ -89,8 +79,7 @@ impl Preview {
         Ok(None)
     }
 
-    /// Unstable. Sets the commit time of the next rows, which were read from a table.
-    #[doc(hidden)]
+    /// Sets the commit time of the next rows, which were read from a table.
     pub fn set_commit_time(&mut self, time: Timestamp) {
         self.commit.1 = time;
     }

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Turns a stream of pgoutput protocol 2 into what protocol 1 would have sent.
 //!
 //! With protocol 2, the server sends a large transaction in *blocks* while it is still running, instead of spilling it

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Decides whether a relay with `source.on_slot_lost = "fill"` recovers from a refused start by itself.
 
 use super::startup::StartState;

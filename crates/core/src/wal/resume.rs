@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::delivery::bisection::Bisection;
-use crate::dlq::Inventory;
+use crate::dlq::deferral::{Deferral, UnlistedTable};
+use crate::dlq::{Inventory, TableNames};
 use crate::port::Ticket;
 use crate::position::{Identity, SettledRows, Timeline};
 use crate::protocol::lsn::Lsn;
@@ -32,8 +33,8 @@ pub struct Start {
     pub relations: BTreeMap<u32, TableName>,
     /// The first row after `position` that the previous session of this process did not settle, if known. Earlier rows
     /// of the same transaction are not published again.
-    pub first_owed: Option<Identity>,
-    /// Rows after `first_owed` that earlier sessions of this process settled, in WAL order. They are not published
+    pub first_pending: Option<Identity>,
+    /// Rows after `first_pending` that earlier sessions of this process settled, in WAL order. They are not published
     /// again either.
     pub settled_ahead: Arc<[Identity]>,
     /// The leading rows of a transaction after `position` that a previous relay has published, according to the
@@ -41,9 +42,15 @@ pub struct Start {
     pub settled_rows: Option<SettledRows>,
     /// The progress that earlier sessions of this process made in finding the bad record of a rejected batch. Used only
     /// in exactly-once mode.
-    pub lessons: Bisection,
+    pub bisection: Bisection,
     /// The open dead letters.
     pub inventory: Inventory,
+    /// The names under which the inventory's dead letters are stored, so that parking follows a rename.
+    pub dlq_table_names: TableNames,
+    /// What the DLQ store has found about deferred rows with its inventory.
+    pub deferral: Deferral,
+    /// The tables whose rows must not be skipped. A session that does not defer rows holds the stream at the first one.
+    pub unlisted_tables: Vec<UnlistedTable>,
     /// The session's first ticket. Must be higher than any ticket that this process has used.
     pub first_ticket: Ticket,
     /// The seed for backoff jitter.
@@ -61,11 +68,14 @@ impl Start {
             commit_time: None,
             retraces_from: None,
             relations: BTreeMap::new(),
-            first_owed: None,
+            first_pending: None,
             settled_ahead: Arc::default(),
             settled_rows: None,
-            lessons: Bisection::default(),
+            bisection: Bisection::default(),
             inventory: Inventory::default(),
+            dlq_table_names: TableNames::new(),
+            deferral: Deferral::default(),
+            unlisted_tables: Vec::new(),
             first_ticket: Ticket(0),
             seed,
         }

@@ -3,9 +3,6 @@
 //! A session does no I/O. The driver passes it frames, delivery reports and the current time. The driver then calls
 //! [`Session::poll`] and performs each returned [`Action`], until `poll` returns `None`.
 //!
-//! walpost's own driver creates the session with [`Session::with_options`], and calls [`Session::next_request`] before
-//! each round of polls. The simulation does the same.
-//!
 //! A session lasts for one connection, so no stale relation, open transaction or late delivery report can affect the
 //! next one. Only the state in [`End`] carries over, through the next session's [`Start`].
 //!
@@ -27,7 +24,7 @@
 //! | checkpointed | the last watermark that is durable in the checkpoint store |
 //! | confirmed | the last position reported to the server, which may discard the WAL before it |
 //!
-//! In *exactly-once mode* ([`Settings::grouping`]), the sink commits records, dead letters and the checkpoint in one
+//! In *exactly-once mode* ([`Settings::transactions`]), the sink commits records, dead letters and the checkpoint in one
 //! Kafka transaction. A *source transaction* is a PostgreSQL transaction.
 //!
 //! # Invariants
@@ -66,8 +63,6 @@ mod commit;
 mod decoder;
 mod deferring;
 mod divergence;
-#[doc(hidden)]
-pub mod options;
 mod outcomes;
 mod renames;
 mod schema_wait;
@@ -82,7 +77,6 @@ pub use api::{Action, Cause, End, Settings};
 use decoder::Decoder;
 pub use decoder::LossyValues;
 pub use divergence::Diverged;
-use options::Options;
 pub use outcomes::{Counters, Notice, SessionError};
 use schema_wait::Wait;
 use shutdown::Loss;
@@ -92,7 +86,7 @@ pub use crate::delivery::bisection::Bisection;
 use crate::delivery::dispatcher::Dispatcher;
 use crate::delivery::dlq_tracker::DlqTracker;
 use crate::delivery::ledger::{Item, Ledger, Origin};
-use crate::delivery::throttle::{RateLimit, Throttle};
+use crate::delivery::throttle::Throttle;
 use crate::delivery::transaction::SinkTransaction;
 pub use crate::delivery::transaction::TransactionLimits;
 use crate::diagnostics::failure::Failure;
@@ -126,10 +120,6 @@ pub struct Session {
     is_reply_pending: bool,
     /// Set while replays wait for a schema.
     replay_wait: Option<Wait>,
-    /// Whether the session keeps running after it has settled everything before [`Settings::stop_at`].
-    awaits_stop: bool,
-    /// See [`Options::small_dlq`].
-    small_dlq: u64,
 }
 
 /// The lifecycle of a session.
@@ -147,60 +137,45 @@ enum Phase {
 impl Session {
     /// Creates a session for a connection that has just started streaming.
     #[must_use]
-    pub fn new(settings: Settings, outboxes: Outboxes, start: Start, now: Moment) -> Self {
-        Self::with_options(settings, Options::default(), outboxes, start, now)
-    }
-
-    /// Unstable. Like [`new`](Self::new), with all that walpost itself sets.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_options(
-        settings: Settings,
-        options: Options,
-        outboxes: Outboxes,
-        mut start: Start,
-        now: Moment,
-    ) -> Self {
+    pub fn new(settings: Settings, outboxes: Outboxes, mut start: Start, now: Moment) -> Self {
         let inventory = std::mem::take(&mut start.inventory);
         let ledger = Ledger::new(start.first_ticket, start.position, start.commit_time);
         let backoff =
             |part| Backoff::new(settings.retry_initial, settings.retry_ceiling, start.seed.wrapping_add(part));
-        let mut dlq = DlqTracker::new(settings.poison.clone(), inventory, backoff(2));
+        let mut dlq = DlqTracker::new(settings.dlq_policy.clone(), inventory, backoff(2));
         dlq.fields = RowFields::new(&outboxes);
-        dlq.table_names = options.dlq_table_names;
-        let defers = options.deferral.is_configured;
-        dlq.deferral = options.deferral;
+        dlq.table_names = std::mem::take(&mut start.dlq_table_names);
+        let defers = start.deferral.is_configured;
+        dlq.deferral = std::mem::take(&mut start.deferral);
         let capacity = Window { records: settings.max_records, bytes: settings.max_bytes };
         let mut dispatcher = Dispatcher::new(ledger, dlq, backoff(0), capacity);
-        if settings.grouping.is_some() {
-            let mut bisection = std::mem::take(&mut start.lessons);
+        if settings.transactions.is_some() {
+            let mut bisection = std::mem::take(&mut start.bisection);
             bisection.retain_rows(|row| row.commit_lsn >= start.position);
             // On another timeline, the same LSN can hold another row.
             bisection.retain_rows(|row| row.timeline == start.timeline);
             dispatcher.enable_transactions(bisection);
         }
-        dispatcher.throttle = Throttle::new(options.rate_limit);
-        dispatcher.retry_limits = options.retry_limits;
-        dispatcher.set_isolates_keys(options.isolates_keys);
-        let mut decoder = Decoder::new(outboxes, settings.poison.on_bad_row, &start);
-        decoder.catalog.unlisted.tables = options.unlisted_tables;
+        dispatcher.throttle = Throttle::new(settings.rate_limit);
+        dispatcher.retry_limits = settings.retry_limits;
+        dispatcher.set_isolates_keys(settings.isolates_keys);
+        let mut decoder = Decoder::new(outboxes, settings.dlq_policy.on_bad_row, &start);
+        decoder.catalog.unlisted.tables = std::mem::take(&mut start.unlisted_tables);
         decoder.defers_unlisted = defers;
-        if options.follows_renames {
+        if settings.follows_renames {
             decoder.catalog.follow_renames();
         }
         Self {
             decoder,
             dispatcher,
             feedback: Feedback::new(settings.feedback.clone(), &start, now),
-            sink_transaction: settings.grouping.clone().map(SinkTransaction::new),
+            sink_transaction: settings.transactions.clone().map(SinkTransaction::new),
             phase: Phase::Running,
             loss: None,
             heard_at: now,
             polled_at: now,
             is_reply_pending: false,
             replay_wait: None,
-            awaits_stop: options.awaits_stop,
-            small_dlq: options.small_dlq,
             settings,
         }
     }
@@ -217,13 +192,7 @@ impl Session {
         self.dispatcher.set_window(window);
     }
 
-    /// Limits the rate at which records are published.
-    pub fn set_rate_limit(&mut self, limit: RateLimit) {
-        self.dispatcher.throttle = Throttle::new(limit);
-    }
-
-    /// Unstable. Reports that the broker is unreachable, so that this time counts toward no retry limit.
-    #[doc(hidden)]
+    /// Reports that the broker is unreachable, so that this time counts toward no retry limit.
     pub fn note_outage(&mut self) {
         self.dispatcher.bisection.note_outage();
     }
@@ -299,7 +268,7 @@ impl Session {
         }
     }
 
-    /// Reports that a transactional sink did not accept an [`Action::SetAside`] or [`Action::Conclude`].
+    /// Reports that a transactional sink did not accept an [`Action::DeadLetter`] or [`Action::Conclude`].
     pub fn dlq_write_refused(&mut self, refusal: Refusal, now: Moment) {
         let Some(transaction) = &mut self.sink_transaction else { return };
         transaction.undo_add();
@@ -309,14 +278,8 @@ impl Session {
         }
     }
 
-    /// Passes on a delivery report from the sink.
-    pub fn delivery_reported(&mut self, delivery: Delivery, now: Moment) {
-        self.delivery_timed(delivery, now);
-    }
-
-    /// Like [`delivery_reported`](Self::delivery_reported), but returns the commit time of an acknowledged row. A
-    /// replay has none.
-    pub fn delivery_timed(&mut self, delivery: Delivery, now: Moment) -> Option<Timestamp> {
+    /// Passes on a delivery report from the sink. Returns the commit time of an acknowledged row. A replay has none.
+    pub fn delivery_reported(&mut self, delivery: Delivery, now: Moment) -> Option<Timestamp> {
         let failed = self.transactional_failure(&delivery);
         let committed = self.dispatcher.delivery_reported(delivery, now);
         self.end_on_fatal_error(now);
@@ -361,7 +324,7 @@ impl Session {
         self.decoder.take_lossy_values()
     }
 
-    /// Reports that the dead letter of an [`Action::SetAside`] is durable. `is_new` is false if the store already had
+    /// Reports that the dead letter of an [`Action::DeadLetter`] is durable. `is_new` is false if the store already had
     /// it.
     pub fn dead_lettered(&mut self, ticket: Ticket, is_new: bool) {
         self.dispatcher.dead_lettered(ticket, is_new);
@@ -384,7 +347,7 @@ impl Session {
         self.dispatcher.dlq.store_failed(reason, now);
     }
 
-    /// Returns whether exactly-once mode is on. [`Action::SetAside`] and [`Action::Conclude`] then go to the sink.
+    /// Returns whether exactly-once mode is on. [`Action::DeadLetter`] and [`Action::Conclude`] then go to the sink.
     #[must_use]
     pub fn is_transactional(&self) -> bool {
         self.sink_transaction.is_some()
@@ -470,11 +433,14 @@ impl Session {
             return None;
         }
         self.watch_silence(now);
-        if self.has_settled_until_stop_at() && !self.awaits_stop {
+        if self.has_settled_until_stop_at() && !self.settings.awaits_stop {
             self.stop(now);
         }
         if self.decoder.schema_wait.is_some() {
             self.retry_schema_wait(now);
+        }
+        if let Some(action) = self.next_rename_action() {
+            return Some(action);
         }
         let age = self.sink_transaction.as_mut().and_then(|transaction| transaction.take_age_warning(now));
         let age = age.map(|(age, timeout)| Notice::GroupOld(age, timeout));

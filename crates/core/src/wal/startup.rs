@@ -416,15 +416,13 @@ fn wrong_database(database: &str, expected: &Expected) -> StartState {
 }
 
 impl ServerState {
-    /// Unstable. Returns whether a position is on this server's timeline, or on an ancestor before the fork.
-    #[doc(hidden)]
+    /// Returns whether a position is on this server's timeline, or on an ancestor before the fork.
     #[must_use]
     pub fn has_in_history(&self, timeline: Timeline, position: Lsn) -> bool {
         timeline == self.timeline || self.switch_of(timeline).is_some_and(|end| position <= end)
     }
 
-    /// Unstable. Returns whether a checkpoint was written on this server, or on an ancestor before the fork.
-    #[doc(hidden)]
+    /// Returns whether a checkpoint was written on this server, or on an ancestor before the fork.
     #[must_use]
     pub fn has_checkpoint(&self, checkpoint: &Checkpoint) -> bool {
         let Checkpoint { relay, database, slot, .. } = checkpoint.clone();

@@ -4,7 +4,7 @@ use jsonschema::{Registry, Uri};
 use serde_json::Value;
 
 use super::compatibility::breaking_changes;
-use super::{Contracts, Files, Problem, SAMPLES, Schema, name_of_schema, typos};
+use super::{Contracts, FileProblem, Files, SAMPLES, Schema, name_of_schema, typos};
 use crate::json_schema::Node;
 
 /// The keyword with which a schema declares that it breaks the previous version on purpose.
@@ -13,16 +13,16 @@ const INTENDED: &str = "x-breaking";
 impl Contracts {
     /// Looks for typos, validates the samples among `files`, and compares each version with the one before it.
     #[must_use]
-    pub fn check(&self, files: &Files) -> Vec<Problem> {
+    pub fn check(&self, files: &Files) -> Vec<FileProblem> {
         let mut problems = Vec::new();
         for (file, document) in self.documents.iter() {
             let mut messages = Vec::new();
             typos::find(document, &mut messages);
-            problems.extend(messages.into_iter().map(|message| Problem::new(file, message)));
+            problems.extend(messages.into_iter().map(|message| FileProblem::new(file, message)));
         }
         let unused = "[contract_unused] no event uses this file; name a schema after its event type and version, as in \
                       OrderCreated.v1.json";
-        problems.extend(self.unreferenced_files().into_iter().map(|file| Problem::new(file, unused.to_owned())));
+        problems.extend(self.unreferenced_files().into_iter().map(|file| FileProblem::new(file, unused.to_owned())));
         for (file, payload) in files.iter().filter(|(file, _)| file.starts_with(SAMPLES)) {
             let result = match self.schema_of_sample(&file[SAMPLES.len()..]) {
                 Some(schema) => self.validate(schema, payload, false).map_err(|error| error.reason),
@@ -30,7 +30,7 @@ impl Contracts {
                              samples/OrderCreated.v1.json or samples/OrderCreated.v1.large.json"
                     .to_owned()),
             };
-            problems.extend(result.err().map(|message| Problem::new(file, message)));
+            problems.extend(result.err().map(|message| FileProblem::new(file, message)));
         }
         for versions in self.schemas.values() {
             for (old, new) in versions.values().zip(versions.values().skip(1)) {
@@ -44,7 +44,7 @@ impl Contracts {
 
     /// Compares each schema of an earlier copy of the directory with its current form.
     #[must_use]
-    pub fn check_against(&self, released: &Self) -> Vec<Problem> {
+    pub fn check_against(&self, released: &Self) -> Vec<FileProblem> {
         let mut problems = Vec::new();
         for (event_type, versions) in &released.schemas {
             for (version, old) in versions {
@@ -53,7 +53,7 @@ impl Contracts {
                     None => {
                         let message = "[contract_removed] the schema was deleted, but events may still have this \
                                        version; restore it";
-                        problems.push(Problem::new(&old.file, message.to_owned()));
+                        problems.push(FileProblem::new(&old.file, message.to_owned()));
                     }
                 }
             }
@@ -84,7 +84,7 @@ impl Contracts {
 }
 
 /// `baseline` names the old schema, and `remedy` says how to make such a change on purpose.
-fn compare(old: &Schema, new: &Schema, baseline: &str, remedy: &str) -> Vec<Problem> {
+fn compare(old: &Schema, new: &Schema, baseline: &str, remedy: &str) -> Vec<FileProblem> {
     if old.compiled.is_same_as(&new.compiled) {
         return Vec::new();
     }
@@ -101,7 +101,7 @@ fn compare(old: &Schema, new: &Schema, baseline: &str, remedy: &str) -> Vec<Prob
         },
         (Err(error), _) | (_, Err(error)) => vec![format!("[contract_invalid] invalid schema: {error}")],
     };
-    messages.into_iter().map(|message| Problem::new(&new.file, message)).collect()
+    messages.into_iter().map(|message| FileProblem::new(&new.file, message)).collect()
 }
 
 pub(super) fn root<'a>(schema: &'a Schema, (registry, base): &'a (Registry<'a>, Uri<String>)) -> Node<'a> {

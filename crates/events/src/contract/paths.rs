@@ -11,8 +11,7 @@ use crate::redact::Path;
 use crate::redact::path::Selector;
 
 impl Validation {
-    /// Unstable. Returns whether any schema describes a value at this path, or is too complex to rule that out.
-    #[doc(hidden)]
+    /// Returns whether any schema describes a value at this path, or is too complex to rule that out.
     #[must_use]
     pub fn has_path(&self, path: &Path) -> bool {
         let mut schemas = self.contracts.schemas.values().flat_map(|versions| versions.values());

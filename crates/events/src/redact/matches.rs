@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Counts the values that each rule has matched, so that an operator can see a rule that matches nothing.
 
 use std::cell::Cell;

@@ -38,8 +38,7 @@ impl Path {
         })
     }
 
-    /// Unstable. Returns the names and indexes of a path that leads to a single value.
-    #[doc(hidden)]
+    /// Returns the names and indexes of a path that leads to a single value.
     #[must_use]
     pub fn exact_steps(&self) -> Option<Vec<String>> {
         let exact = |step: &Step| match &step.selector {

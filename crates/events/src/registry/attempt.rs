@@ -121,7 +121,7 @@ impl<S: Schemas> Attempt<'_, S> {
         if let Some((_, encoder)) = self.confirmed.as_ref().filter(|(confirmed, _)| *confirmed == subject) {
             return encode(encoder);
         }
-        let Ok(cached) = self.encoding.schemas.try_encoder(&subject, None) else {
+        let Ok(cached) = self.encoding.schemas.encoder(&subject, None) else {
             return encode(&*self.recent_encoder(&subject)?);
         };
         let result = encode(&cached);
@@ -139,7 +139,7 @@ impl<S: Schemas> Attempt<'_, S> {
     }
 
     fn recent_encoder(&self, subject: &str) -> Result<Arc<Encoder>, RouteError> {
-        self.encoding.schemas.try_encoder(subject, Some(self.event.commit_time))
+        self.encoding.schemas.encoder(subject, Some(self.event.commit_time))
     }
 
     fn record_name(&self) -> Result<String, RowError> {

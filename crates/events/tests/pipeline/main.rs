@@ -10,6 +10,7 @@ mod waiting;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use walpost_core::diagnostics::route_error::{PendingSchema, RouteError};
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::protocol::lsn::Lsn;
@@ -25,9 +26,11 @@ use walpost_events::{Key, Pipeline};
 struct OneSchema(Arc<Encoder>);
 
 impl Schemas for OneSchema {
-    fn encoder(&self, _: &str, _: Option<Timestamp>) -> Result<Arc<Encoder>, RowError> {
+    fn encoder(&self, _: &str, _: Option<Timestamp>) -> Result<Arc<Encoder>, RouteError> {
         Ok(Arc::clone(&self.0))
     }
+
+    fn guessed(&self, _: &str, _: &str, _: &str) {}
 }
 
 fn empty<S>() -> Pipeline<S> {
@@ -51,23 +54,24 @@ fn rule(path: &str, action: Action) -> Option<Redactor> {
 
 /// Runs an event through a pipeline, with a router that publishes the payload as it is.
 fn publish(pipeline: &impl Transform, payload: &str, headers: &[(&str, &'static str)]) -> Result<Record, RowError> {
-    let mut event = Attributes::default();
-    event.id = Some(b"1");
-    event.event_type = Some(b"Event");
-    event.payload = Some(payload.as_bytes());
-    pipeline.apply(&event, &mut |changed| {
-        Ok(Record {
-            identity: Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: 0 },
-            topic: "events".into(),
-            key: None,
-            value: Some(Bytes::copy_from_slice(changed.unwrap_or(payload.as_bytes()))),
-            headers: headers
-                .iter()
-                .map(|&(name, value)| Header { name: name.into(), value: Some(value.into()) })
-                .collect(),
-            timestamp_ms: 0,
-            is_dated_by_row: false,
-            partition: None,
+    let payload_bytes = Some(payload.as_bytes());
+    let event =
+        Attributes { id: Some(b"1"), event_type: Some(b"Event"), payload: payload_bytes, ..Attributes::default() };
+    pipeline
+        .apply(&event, &mut |changed| {
+            Ok(Record {
+                identity: Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: 0 },
+                topic: "events".into(),
+                key: None,
+                value: Some(Bytes::copy_from_slice(changed.unwrap_or(payload.as_bytes()))),
+                headers: headers
+                    .iter()
+                    .map(|&(name, value)| Header { name: name.into(), value: Some(value.into()) })
+                    .collect(),
+                timestamp_ms: 0,
+                is_dated_by_row: false,
+                partition: None,
+            })
         })
-    })
+        .map_err(RouteError::into_rejection)
 }

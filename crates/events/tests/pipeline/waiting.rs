@@ -12,13 +12,16 @@ struct Expiring {
 }
 
 impl Schemas for Expiring {
-    fn encoder(&self, _: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RowError> {
+    fn encoder(&self, _: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RouteError> {
         let was_recent = self.is_recent.swap(committed.is_some(), Ordering::Relaxed);
         if committed.is_some() && !was_recent {
-            return Err(RowError::pending("[registry_unavailable] no recent answer"));
+            let reason = "[registry_unavailable] no recent answer".to_owned();
+            return Err(RouteError::Pending(PendingSchema { reason, is_missing: false }));
         }
         Ok(Arc::clone(&self.encoder))
     }
+
+    fn guessed(&self, _: &str, _: &str, _: &str) {}
 }
 
 #[test]

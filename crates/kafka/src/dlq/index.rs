@@ -417,10 +417,10 @@ impl Index {
             let rows = ids.iter().filter_map(|id| self.ids.get(id));
             let first = rows.map(RowId::place).reduce(Place::earlier)?;
             // The topic defers no rows, so each queue has begun with a failed one.
-            Some(Parked { key: ParkingKey::clone(key), letters: ids.len() as u64, first, has_failed: true })
+            Some(Parked { key: ParkingKey::clone(key), entries: ids.len() as u64, first, has_failed: true })
         };
         Inventory {
-            letters: self.open_count,
+            entries: self.open_count,
             parked: queues.into_iter().filter_map(parked).collect(),
             roots: self.roots,
             parked_bytes: self.parked_bytes,

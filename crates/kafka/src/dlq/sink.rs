@@ -63,7 +63,7 @@ impl TransactionalDlq {
 
     /// Buffers a dead letter and returns whether it is new. If the index already has it, an open one gets another
     /// attempt counted and an ended one stays ended.
-    pub(crate) fn set_aside(&mut self, dead_letter: &DeadLetter) -> bool {
+    pub(crate) fn write_dead_letter(&mut self, dead_letter: &DeadLetter) -> bool {
         let row = RowId::of(dead_letter);
         let now = now();
         let prior = self.index.lock().prior_state(&row, now);

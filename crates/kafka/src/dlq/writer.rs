@@ -85,7 +85,7 @@ impl DlqWriter {
         let mut deliveries = std::mem::take(&mut self.deliveries);
         let producer = self.producer()?;
         producer.next_deliveries(&mut deliveries).await;
-        let fatal = producer.verdict();
+        let fatal = producer.fatal_error();
         let first = self.first;
         let mut failed = None;
         for Delivery { outcome, .. } in deliveries.drain(..).filter(|delivery| delivery.ticket.0 >= first) {

@@ -11,8 +11,7 @@ use walpost_core::port::Delivery;
 use super::Producer;
 
 impl Producer {
-    /// Unstable. Reports the records of a missing or denied topic as deferred, and goes on with the other topics.
-    #[doc(hidden)]
+    /// Reports the records of a missing or denied topic as deferred, and goes on with the other topics.
     pub fn defer_closed_routes(&mut self) {
         self.defers_closed_routes = true;
     }

@@ -18,7 +18,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A record in a topic. If the producer has given it a new timestamp, this has the original one, and lacks that header.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Consumed<'a> {
     /// Its partition.
     pub partition: i32,

@@ -47,8 +47,8 @@ async fn stranded_client_reconnects_while_idle() {
     let (cluster, mut harness) = stranded().await;
     let mut idle_until = async |is_unreachable: bool| {
         let since = Instant::now();
-        while harness.sink.away().is_some() != is_unreachable {
-            assert!(since.elapsed() < TIMEOUT, "outage: {:?}", harness.sink.away());
+        while harness.sink.outage().is_some() != is_unreachable {
+            assert!(since.elapsed() < TIMEOUT, "outage: {:?}", harness.sink.outage());
             timeout(Duration::from_millis(50), harness.wait()).await.unwrap_err();
         }
     };

@@ -378,7 +378,7 @@ async fn outage_delays_records_and_keeps_their_order() {
 /// Polls the idle producer, which runs its probe, until it reports the expected reachability.
 async fn wait_for_reachability(producer: &mut Harness<Producer>, is_unreachable: bool) {
     let wait = async {
-        while producer.sink.away().is_some() != is_unreachable {
+        while producer.sink.outage().is_some() != is_unreachable {
             let mut none = Vec::new();
             let _ = timeout(Duration::from_millis(50), producer.sink.next_deliveries(&mut none)).await;
             assert_eq!(none, []);
@@ -395,7 +395,7 @@ async fn idle_producer_detects_outage_and_recovery() {
         let mut producer = producer(&cluster, &[]);
         producer.publish("orders", 0..records).await;
         producer.deliveries(usize::try_from(records).unwrap()).await;
-        assert_eq!(producer.sink.away(), None);
+        assert_eq!(producer.sink.outage(), None);
         cluster.broker_down(-1).unwrap();
         wait_for_reachability(&mut producer, true).await;
         cluster.broker_up(-1).unwrap();
@@ -470,9 +470,9 @@ async fn failed_tls_handshake_is_fatal_and_check_reports_it() {
     let refused = producer.sink.publish(Ticket(1), &record("orders", "1"));
     assert!(matches!(&refused, Err(Refusal::Failed(failure)) if failure.class == Class::Configuration), "{refused:?}");
 
-    let findings = check(&settings, &[]).await;
+    let findings = check::findings(&settings, &[]).await;
     assert_eq!(findings.len(), 1, "{findings:?}");
-    assert!(findings[0].sentence.contains("SSL handshake failed"), "{findings:?}");
+    assert!(findings[0].to_string().contains("SSL handshake failed"), "{findings:?}");
 }
 
 #[tokio::test]
@@ -480,24 +480,24 @@ async fn check_reports_missing_topics_invalid_names_and_single_replicas() {
     let cluster = cluster(&["orders"]);
     cluster.topic_error("lost", RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART).unwrap();
     let topics = ["orders", "lost", "a b"].map(str::to_owned);
-    let findings = check(&settings(&cluster, &[]), &topics).await;
+    let findings = check::findings(&settings(&cluster, &[]), &topics).await;
     let about = |topic: &str, severity| {
         let subject = format!("topic \"{topic}\"");
         findings.iter().find(|finding| finding.subject == subject && finding.severity == severity)
     };
-    assert!(about("orders", Severity::Warning).unwrap().sentence.contains("[topic_single_replica]"), "{findings:?}");
+    assert!(about("orders", Severity::Warning).unwrap().to_string().contains("[topic_single_replica]"), "{findings:?}");
     assert!(about("orders", Severity::Error).is_none(), "{findings:?}");
-    assert!(about("lost", Severity::Error).unwrap().remedy.contains("--create --topic lost"), "{findings:?}");
-    assert!(about("a b", Severity::Error).unwrap().sentence.contains("[topic_name_invalid]"), "{findings:?}");
+    assert!(about("lost", Severity::Error).unwrap().hint.to_string().contains("--create --topic lost"), "{findings:?}");
+    assert!(about("a b", Severity::Error).unwrap().to_string().contains("[topic_name_invalid]"), "{findings:?}");
 }
 
 #[tokio::test]
 async fn check_reports_unreachable_brokers_in_time() {
     let settings = Settings::from_properties([("bootstrap.servers", "127.0.0.1:9")], LIMITS).unwrap();
-    let findings = timeout(Duration::from_secs(30), check(&settings, &["orders".to_owned()])).await.unwrap();
+    let findings = timeout(Duration::from_secs(30), check::findings(&settings, &["orders".to_owned()])).await.unwrap();
     assert_eq!(findings.len(), 1, "{findings:?}");
     assert_eq!(findings[0].severity, Severity::Error);
-    assert!(findings[0].sentence.contains("127.0.0.1:9"), "{findings:?}");
+    assert!(findings[0].to_string().contains("127.0.0.1:9"), "{findings:?}");
 }
 
 #[tokio::test]

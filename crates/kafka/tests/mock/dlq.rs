@@ -60,18 +60,18 @@ async fn missing_or_forbidden_topic_error_includes_the_command_to_fix_it() {
         let mut store = DlqTopic::new(settings(&cluster), "relay", topic, TIMEOUT);
         let errors = [
             store.inventory().await.unwrap_err(),
-            store.set_aside(&[dead_letter(0)]).await.unwrap_err(),
+            store.write(&[dead_letter(0)]).await.unwrap_err(),
             store.marked(10, false).await.unwrap_err(),
             DlqAdmin::open(&settings(&cluster), "relay", topic).await.unwrap_err(),
         ];
-        let findings = store.check().await;
+        let findings = walpost_kafka::dlq::dlq_topic_findings(&store).await;
         assert_eq!(findings.len(), 1, "{findings:?}");
         for fragment in fragments {
             for error in &errors {
                 let remedy = error.remedy().unwrap();
                 assert!(remedy.contains(fragment), "{fragment} in {remedy}");
             }
-            assert!(findings[0].remedy.contains(fragment), "{fragment} in {findings:?}");
+            assert!(findings[0].hint.to_string().contains(fragment), "{fragment} in {findings:?}");
         }
     }
 }
@@ -86,23 +86,23 @@ async fn failed_write_stores_nothing_and_can_be_retried() {
         (RDKafkaRespErr::RD_KAFKA_RESP_ERR_NETWORK_EXCEPTION, false),
     ] {
         cluster.request_errors(RDKafkaApiKey::Produce, &[error]);
-        let failed = timeout(TIMEOUT, store.set_aside(&[dead_letter(0)])).await.unwrap().unwrap_err();
+        let failed = timeout(TIMEOUT, store.write(&[dead_letter(0)])).await.unwrap().unwrap_err();
         assert!(matches!(failed, DlqError::Write(_)), "{failed:?}");
         assert_eq!(failed.remedy().is_some(), is_final, "{failed}");
         assert!(!is_final || failed.to_string().contains("walpost check"), "{failed}");
     }
-    assert_eq!(store.inventory().await.unwrap().letters, 0);
+    assert_eq!(store.inventory().await.unwrap().entries, 0);
     let both = [dead_letter(0), dead_letter(1)];
-    assert_eq!(timeout(TIMEOUT, store.set_aside(&both)).await.unwrap().unwrap(), [true, true]);
-    assert_eq!(timeout(TIMEOUT, store.set_aside(&both)).await.unwrap().unwrap(), [false, false]);
-    assert_eq!(store.inventory().await.unwrap().letters, 2);
+    assert_eq!(timeout(TIMEOUT, store.write(&both)).await.unwrap().unwrap(), [true, true]);
+    assert_eq!(timeout(TIMEOUT, store.write(&both)).await.unwrap().unwrap(), [false, false]);
+    assert_eq!(store.inventory().await.unwrap().entries, 2);
 }
 
 #[tokio::test]
 async fn mark_records_the_client_and_the_user() {
     use walpost_core::dlq::admin::{Filter, Mark, Selection};
     let cluster = cluster();
-    store(&cluster).set_aside(&[dead_letter(0)]).await.unwrap();
+    store(&cluster).write(&[dead_letter(0)]).await.unwrap();
     let mut admin = DlqAdmin::open(&settings(&cluster), "relay", DLQ_TOPIC).await.unwrap();
     let all = Selection { filter: Filter::default(), with_those_behind: false };
     assert_eq!(admin.mark(&all, Mark::Drop, "alice@box").await.unwrap(), 1);
@@ -116,12 +116,12 @@ async fn failed_dead_letter_fails_the_commit_and_the_next_transaction_starts_cle
     let cluster = cluster();
     let mut sink = opened(&cluster).await;
     cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_RECORD]);
-    sink.set_aside(&dead_letter(0)).unwrap();
+    sink.write_dead_letter(&dead_letter(0)).unwrap();
     // The delivery report arrives, but the sink does not pass it on.
     let mut deliveries = Vec::new();
     assert!(timeout(Duration::from_secs(2), sink.next_deliveries(&mut deliveries)).await.is_err());
     assert!(deliveries.is_empty(), "{deliveries:?}");
-    let refused = sink.set_aside(&dead_letter(1)).unwrap_err();
+    let refused = sink.write_dead_letter(&dead_letter(1)).unwrap_err();
     let Refusal::Failed(refused) = refused else { panic!("{refused:?}") };
     let failure = timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
     for failure in [refused, failure] {
@@ -132,21 +132,21 @@ async fn failed_dead_letter_fails_the_commit_and_the_next_transaction_starts_cle
     }
     timeout(TIMEOUT, sink.reset()).await.unwrap().unwrap();
     assert!(
-        matches!(sink.set_aside(&dead_letter(0)), Err(Refusal::Failed(failure)) if failure.class == Class::Withdrawn)
+        matches!(sink.write_dead_letter(&dead_letter(0)), Err(Refusal::Failed(failure)) if failure.class == Class::Withdrawn)
     );
     timeout(TIMEOUT, sink.open()).await.unwrap().unwrap();
-    assert!(sink.set_aside(&dead_letter(0)).unwrap(), "the aborted entry must not count as stored");
+    assert!(sink.write_dead_letter(&dead_letter(0)).unwrap(), "the aborted entry must not count as stored");
     timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
     let mut store = sink.dlq_topic(&settings(&cluster), TIMEOUT).unwrap();
-    assert!(store.inventory().await.unwrap().letters >= 1);
-    assert!(!sink.set_aside(&dead_letter(0)).unwrap(), "the store has read the entry, so it is not new");
+    assert!(store.inventory().await.unwrap().entries >= 1);
+    assert!(!sink.write_dead_letter(&dead_letter(0)).unwrap(), "the store has read the entry, so it is not new");
 }
 
 #[tokio::test]
 async fn sink_without_a_dlq_topic_rejects_dead_letters() {
     let cluster = cluster();
     let mut sink = open(Transactional::new(&settings(&cluster), "relay", CHECKPOINTS).unwrap()).await;
-    let refused = sink.set_aside(&dead_letter(0));
+    let refused = sink.write_dead_letter(&dead_letter(0));
     assert!(matches!(refused, Err(Refusal::Failed(failure)) if failure.class == Class::Configuration));
     assert!(sink.dlq_topic(&settings(&cluster), TIMEOUT).is_none());
 }

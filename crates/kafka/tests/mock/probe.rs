@@ -21,7 +21,7 @@ async fn drive_briefly(harness: &mut Harness<Producer>) {
 async fn check_creates_no_topic_even_if_the_producer_may() {
     let cluster = cluster(&["orders"]);
     let settings = settings(&cluster, &[("allow.auto.create.topics", "true")]);
-    let findings = check(&settings, &["missing".to_owned()]).await;
+    let findings = check::findings(&settings, &["missing".to_owned()]).await;
 
     let about_topic = findings.iter().filter(|finding| finding.subject.contains("\"missing\""));
     assert_eq!(about_topic.map(|finding| finding.severity).collect::<Vec<_>>(), [Severity::Warning], "{findings:?}");
@@ -41,15 +41,15 @@ async fn outage_with_a_pending_record_names_the_address() {
     harness.publish("orders", 1..2).await;
 
     let deadline = Instant::now() + TIMEOUT;
-    while harness.sink.away().is_none() {
+    while harness.sink.outage().is_none() {
         assert!(Instant::now() < deadline, "the outage is not reported");
         drive_briefly(&mut harness).await;
     }
-    let reason = harness.sink.away().unwrap();
+    let reason = harness.sink.outage().unwrap();
     assert!(reason.contains("Kafka") && reason.contains(&cluster.bootstrap_servers()), "{reason}");
     cluster.broker_up(-1).unwrap();
     assert_eq!(delivered(&harness.deliveries(1).await), [1]);
-    assert_eq!(harness.sink.away(), None);
+    assert_eq!(harness.sink.outage(), None);
 }
 
 #[tokio::test]
@@ -65,8 +65,8 @@ async fn slow_delivery_is_not_reported_as_unreachable() {
         drive_briefly(&mut harness).await;
     }
     let deadline = Instant::now() + TIMEOUT;
-    while harness.sink.away().is_some() {
-        assert!(Instant::now() < deadline, "{:?}", harness.sink.away());
+    while harness.sink.outage().is_some() {
+        assert!(Instant::now() < deadline, "{:?}", harness.sink.outage());
         drive_briefly(&mut harness).await;
     }
     assert_eq!(harness.done, []);

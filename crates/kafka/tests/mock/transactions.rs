@@ -276,11 +276,11 @@ async fn missing_or_forbidden_topic_error_includes_the_command_to_fix_it() {
         let mut store = CheckpointTopic::new(settings(&cluster), "relay", topic);
         let error = store.load().await.unwrap_err();
         let remedy = error.remedy().unwrap();
-        let findings = store.check().await;
+        let findings = walpost_kafka::checkpoint::checkpoint_topic_findings(&store).await;
         assert_eq!(findings.len(), 1, "{findings:?}");
         for fragment in expected {
             assert!(remedy.contains(fragment), "{fragment} in {remedy}");
-            assert!(findings[0].remedy.contains(fragment), "{fragment} in {findings:?}");
+            assert!(findings[0].hint.to_string().contains(fragment), "{fragment} in {findings:?}");
         }
     }
 }

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds the sessions whose locks keep others from a table. It needs no privilege, and waits for no lock.
 
 use walpost_core::table::TableName;

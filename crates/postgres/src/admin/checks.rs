@@ -1,6 +1,4 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
-//! Turns an inspection into findings, each with a remedy. [`super::preflight`] returns them as the released type.
+//! Turns an inspection into findings, each with a remedy.
 
 mod bypass;
 mod coverage;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads what `walpost config new` needs to find an outbox and to describe its columns.
 
 use tokio_postgres::Row;

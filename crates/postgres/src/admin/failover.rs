@@ -10,7 +10,6 @@
 use std::time::{Duration, Instant};
 
 use tokio_postgres::types::PgLsn;
-use walpost_core::diagnostics::text_finding::TextFinding;
 
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
@@ -27,7 +26,7 @@ pub struct Failover {
     /// `server_version_num`.
     pub version: i32,
     /// Whether the slot is a failover slot. `None` if the slot does not exist.
-    pub is_carried: Option<bool>,
+    pub is_failover_slot: Option<bool>,
     /// The number of standbys that stream from this server or have a physical slot on it.
     pub standbys: i64,
     /// `synchronized_standby_slots`, or an empty string if it is not set.
@@ -37,7 +36,7 @@ pub struct Failover {
 // A walsender without a logical slot serves either a standby or a base backup. Only a standby is `streaming`.
 const FAILOVER_STATE: &str = "
 SELECT current_setting('server_version_num')::int AS version,
-       (SELECT coalesce((to_jsonb(s) ->> 'failover')::bool, false) FROM pg_replication_slots s WHERE slot_name = $1) AS is_carried,
+       (SELECT coalesce((to_jsonb(s) ->> 'failover')::bool, false) FROM pg_replication_slots s WHERE slot_name = $1) AS is_failover_slot,
        greatest((SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary),
                 (SELECT count(*) FROM pg_stat_replication r WHERE state = 'streaming' AND NOT EXISTS (
                     SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_type = 'logical'))) AS standbys,
@@ -76,16 +75,10 @@ pub async fn look(session: &Session, slot: &SlotName) -> Result<Failover, Error>
     let row = session.query_one(FAILOVER_STATE, &[&slot.as_str()]).await?;
     Ok(Failover {
         version: field(&row, "version")?,
-        is_carried: field(&row, "is_carried")?,
+        is_failover_slot: field(&row, "is_failover_slot")?,
         standbys: field(&row, "standbys")?,
         waits_for: field(&row, "waits_for")?,
     })
-}
-
-/// Returns the problems with the failover configuration. `is_enabled` is the value of `source.failover`.
-#[must_use]
-pub fn findings(found: &Failover, is_enabled: bool) -> Vec<TextFinding> {
-    walpost_core::problem::finding::released(super::checks::failover(found, is_enabled))
 }
 
 /// Returns the replication command that turns a slot into a failover slot.
@@ -97,7 +90,7 @@ pub(crate) fn command(slot: &SlotName) -> String {
 ///
 /// # Errors
 /// The slot is active, or the replication connection fails.
-pub async fn carry_over(settings: &ConnectionSettings, endpoint: &Endpoint, slot: &SlotName) -> Result<(), Error> {
+pub async fn enable(settings: &ConnectionSettings, endpoint: &Endpoint, slot: &SlotName) -> Result<(), Error> {
     let mut session = replication::Session::connect(settings, endpoint, "").await?;
     session.command(&command(slot), settings.connect_timeout()).await.map(drop)
 }
@@ -110,9 +103,9 @@ mod tests {
 
     #[test]
     fn reports_failover_problems_with_remedies() {
-        let found = |version, is_carried, standbys, waits_for: &str| Failover {
+        let found = |version, is_failover_slot, standbys, waits_for: &str| Failover {
             version,
-            is_carried,
+            is_failover_slot,
             standbys,
             waits_for: waits_for.to_owned(),
         };
@@ -127,11 +120,11 @@ mod tests {
             (found(180_001, Some(false), 0, ""), false, vec![]),
         ];
         for (found, is_enabled, expected) in cases {
-            let findings = findings(&found, is_enabled);
+            let findings = crate::admin::checks::failover(&found, is_enabled);
             assert_eq!(findings.len(), expected.len(), "{found:?}");
             for (finding, (severity, part)) in findings.iter().zip(expected) {
                 assert_eq!(finding.severity, severity);
-                assert!(finding.sentence.contains(part) && !finding.remedy.is_empty(), "{finding}");
+                assert!(finding.to_string().contains(part) && !finding.hint.is_empty(), "{finding}");
             }
         }
     }

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Checks that the role may call the system functions that walpost uses. A hardened server revokes some of them.
 //!
 //! The server checks the privilege for each function that a statement names, even in a branch that it does not take.

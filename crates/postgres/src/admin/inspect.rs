@@ -10,9 +10,7 @@ mod insert_path;
 mod locks;
 mod publication;
 mod server;
-#[doc(hidden)]
 pub mod table;
-#[doc(hidden)]
 pub mod unique_indexes;
 
 pub use crate::wal::slot::slot_state;
@@ -21,7 +19,6 @@ pub use insert_path::{InsertPath, insert_paths};
 pub(crate) use insert_path::{Link, Target};
 pub use locks::{LockWait, Writer, describe_processes, lock_wait, writers};
 pub use publication::{Entry, LateMember, Publication, PublishedTable, late_members, publications, publications_of};
-#[doc(hidden)]
 pub use publication::{publications_around, publications_limited_to};
 pub(crate) use server::read_server;
 pub use server::{Role, Server, encoding, is_walsender_busy, role, server_state, verified_role, version};

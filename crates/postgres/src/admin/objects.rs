@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Lists the objects that a relay uses in its database.
 
 use crate::client::error::Error;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Estimates from a sample whether old rows pile up in an outbox.
 
 use walpost_core::codes;

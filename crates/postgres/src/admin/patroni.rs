@@ -1,11 +1,8 @@
 //! Recognises a server that Patroni manages. Patroni drops inactive slots that its configuration does not list.
 
-use walpost_core::diagnostics::text_finding::TextFinding;
-
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::Session;
-pub use crate::compat::in_patroni::*;
 
 // Patroni keeps a session open as "Patroni" or "Patroni heartbeat". Every role can see application_name.
 const IS_PATRONI: &str = "
@@ -14,12 +11,6 @@ SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name IN ('Patroni'
 /// Returns whether Patroni is connected to this server.
 pub async fn is_present(session: &Session) -> Result<bool, Error> {
     session.query_value(IS_PATRONI, &[]).await
-}
-
-/// Returns a warning if Patroni manages the server. Patroni's configuration is not visible through SQL, so the warning
-/// remains after the slot is listed.
-pub async fn finding(session: &Session, slot: &SlotName) -> Result<Option<TextFinding>, Error> {
-    Ok(is_present(session).await?.then(|| super::checks::patroni(slot).into()))
 }
 
 // A pgoutput slot cannot be read without a publication, so no other consumer can be using it.

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds out which role can change a publication, and which role owns it afterwards.
 
 use walpost_core::table::TableName;

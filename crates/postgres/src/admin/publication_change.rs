@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The changes that `walpost init --alter-publication` makes to a publication that is in use.
 
 use walpost_core::problem::hint::Hint;

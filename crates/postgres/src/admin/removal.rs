@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds and deletes the progress that one relay has stored in its database.
 
 use super::inspect;
@@ -113,8 +111,7 @@ impl Removal<'_> {
         self.session.query_values(ROLES, &[&outboxes, &false]).await
     }
 
-    /// Unstable. Like [`roles`](Self::roles), for a removal that drops every object in the schema `walpost`.
-    #[doc(hidden)]
+    /// Like [`roles`](Self::roles), for a removal that drops every object in the schema `walpost`.
     pub async fn roles_with_own_tables(&self, outboxes: &str) -> Result<Vec<String>, Error> {
         self.session.query_values(ROLES, &[&outboxes, &true]).await
     }

@@ -98,8 +98,7 @@ pub async fn outbox(session: &Session, name: &TableName) -> Result<Option<Outbox
     rows.first().map(outbox_from).transpose()
 }
 
-/// Unstable. Like [`outbox`], for several tables in one statement. It leaves out those that do not exist.
-#[doc(hidden)]
+/// Like [`outbox`], for several tables in one statement. It leaves out those that do not exist.
 pub async fn outboxes(session: &Session, names: &[&TableName]) -> Result<Vec<Outbox>, Error> {
     static QUERY: LazyLock<String> = LazyLock::new(|| for_each_table(&OUTBOX));
     session.query_for_each(&QUERY, names).await?.iter().flatten().map(outbox_from).collect()
@@ -129,8 +128,7 @@ pub async fn tracks_commits(session: &Session) -> Result<TracksCommits, Error> {
     Ok(TracksCommits::Since(first.map(Timestamp::from_postgres_micros)))
 }
 
-/// Unstable. Returns whether `track_commit_timestamp` is on. Only a restart of the server changes that.
-#[doc(hidden)]
+/// Returns whether `track_commit_timestamp` is on. Only a restart of the server changes that.
 pub async fn has_commit_timestamps(session: &Session) -> Result<bool, Error> {
     field(&session.query_one_fact("SELECT current_setting('track_commit_timestamp')::bool").await?, 0)
 }
@@ -197,8 +195,7 @@ pub async fn lock(session: &Session, slot: &SlotName) -> Result<Result<(), Optio
     lock_holder(session, slot).await.map(Err)
 }
 
-/// Unstable. Returns the process that is repairing the slot.
-#[doc(hidden)]
+/// Returns the process that is repairing the slot.
 pub async fn lock_holder(session: &Session, slot: &SlotName) -> Result<Option<i32>, Error> {
     let holder = format!(
         "SELECT max(pid) FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1 \

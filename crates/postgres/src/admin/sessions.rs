@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads who is connected, and how many connections a role may have.
 
 use walpost_core::codes;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads what another server of the cluster would offer the relay after a promotion.
 
 use walpost_core::protocol::lsn::Lsn;

@@ -14,7 +14,6 @@ use std::fmt;
 
 use names::StandbyNames;
 use walpost_core::codes;
-use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::problem::finding::Finding;
 
 use crate::client::error::Error;
@@ -44,7 +43,6 @@ const NAME_THE_STANDBYS: &str =
 
 /// The state of the relay's walsender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Walsender {
     /// The relay streams from this process.
     Connected(u32),
@@ -192,11 +190,6 @@ impl Standbys {
 /// Returns a warning if the setting contains `*`.
 pub(crate) fn wildcard_finding(setting: &str) -> Option<Finding> {
     StandbyNames::parse(setting).has_wildcard().then(|| finding("*", NAME_THE_STANDBYS))
-}
-
-/// Returns a warning if the setting lists the relay's `application_name`.
-pub async fn name_finding(session: &Session) -> Result<Option<TextFinding>, Error> {
-    Ok(listed_name(session).await?.map(Into::into))
 }
 
 pub(crate) async fn listed_name(session: &Session) -> Result<Option<Finding>, Error> {

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Suggests the changes that make a large outbox as cheap as a new reference table.
 
 use std::sync::LazyLock;

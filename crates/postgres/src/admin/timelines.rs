@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads the server's timeline history, as far as the role may. Only a replication connection can request it.
 
 use walpost_core::codes;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads the settings of the roles that write to an outbox.
 
 use std::time::Duration;

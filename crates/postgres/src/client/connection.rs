@@ -10,7 +10,6 @@ mod keywords;
 mod parameters;
 mod parse;
 mod passfile;
-#[doc(hidden)]
 pub mod password;
 pub(crate) mod require_auth;
 mod service;
@@ -18,7 +17,6 @@ mod strictness;
 pub(crate) mod tls_options;
 pub(crate) mod unreachable;
 mod url;
-#[doc(hidden)]
 pub mod url_reload;
 
 use std::fmt;
@@ -372,7 +370,6 @@ impl fmt::Display for Endpoint {
 
 /// An invalid connection setting. No variant contains a secret.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SettingsError {
     /// The string is not a PostgreSQL URL or connection string.
     #[error(

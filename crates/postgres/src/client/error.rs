@@ -14,7 +14,6 @@ use std::time::Duration;
 use walpost_core::problem::text::without_separators;
 
 pub use class::Class;
-#[doc(hidden)]
 pub use class::Cloud;
 pub(crate) use class::needs_operator;
 
@@ -46,7 +45,6 @@ pub struct ServerError {
 
 /// Why a connection attempt, a session or a statement failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// No server is reachable. The message includes the next step, so every command and the log show the same text.
     #[error("[postgres_unreachable] cannot connect to PostgreSQL at {servers}: {reason}; {remedy}")]
@@ -141,15 +139,13 @@ pub enum Error {
         /// The value.
         value: String,
     },
-    /// Unstable. `source.aws_iam` or `source.google_iam` did not produce a token.
-    #[doc(hidden)]
+    /// `source.aws_iam` or `source.google_iam` did not produce a token.
     #[error("[iam_token_failed] cannot get a token for the IAM login: {reason}")]
     LoginToken {
         /// Why not.
         reason: String,
     },
-    /// Unstable. The work needs a backend of its own, and a pooler has dropped the start-up options.
-    #[doc(hidden)]
+    /// The work needs a backend of its own, and a pooler has dropped the start-up options.
     #[error("[pooler_detected] {work} needs a server connection of its own, but source.url leads to a pooler")]
     SharedBackend {
         /// The work, as a noun phrase.
@@ -205,22 +201,19 @@ impl fmt::Display for ServerError {
 }
 
 impl Error {
-    /// Unstable. Returns whether a statement gave up waiting for a lock (`lock_not_available`).
-    #[doc(hidden)]
+    /// Returns whether a statement gave up waiting for a lock (`lock_not_available`).
     #[must_use]
     pub fn is_lock_timeout(&self) -> bool {
         self.sqlstate() == Some("55P03")
     }
 
-    /// Unstable. Returns whether the role lacks a privilege (`insufficient_privilege`).
-    #[doc(hidden)]
+    /// Returns whether the role lacks a privilege (`insufficient_privilege`).
     #[must_use]
     pub fn is_denied(&self) -> bool {
         self.sqlstate() == Some("42501")
     }
 
-    /// Unstable. Returns whether a pooler has refused the login because of the start-up options.
-    #[doc(hidden)]
+    /// Returns whether a pooler has refused the login because of the start-up options.
     #[must_use]
     pub fn is_refusal_of_options(&self) -> bool {
         matches!(self, Self::Server { error, .. } if error.is_refusal_of_options())

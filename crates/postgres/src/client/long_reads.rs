@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Ends this process's long reads when they are in the way.
 //!
 //! A read blocks no writer by itself. But a migration that needs an exclusive lock waits for the read, and every insert

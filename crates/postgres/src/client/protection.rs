@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Says how well a session is protected from someone who poses as its server.
 
 use walpost_core::codes;

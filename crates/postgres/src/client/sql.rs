@@ -191,21 +191,19 @@ impl Session {
         Ok(session)
     }
 
-    /// Unstable. Lets a stateless session's transactions run to their end even if this process dies. A poller's do so,
+    /// Lets a stateless session's transactions run to their end even if this process dies. A poller's do so,
     /// because they may delete outbox rows.
-    #[doc(hidden)]
     pub fn finish_without_client(&mut self) {
         if self.is_stateless() {
             self.local_settings = Some(pooled::local_settings(self.statement_timeout));
         }
     }
 
-    /// Unstable. With `target_session_attrs=read-write`, fails if `default_transaction_read_only` fences the primary or
+    /// With `target_session_attrs=read-write`, fails if `default_transaction_read_only` fences the primary or
     /// its database. A role's own default is no fence.
     ///
     /// # Errors
     /// The primary is fenced, or the session has ended.
-    #[doc(hidden)]
     pub async fn reject_fenced(&self, settings: &ConnectionSettings) -> Result<(), Error> {
         const FENCE: &str = "
             SELECT FROM pg_settings
@@ -404,15 +402,13 @@ impl Session {
         }
     }
 
-    /// Unstable. Declares that the session only looks at another role's relay. It then needs no privilege to write to
+    /// Declares that the session only looks at another role's relay. It then needs no privilege to write to
     /// walpost's tables, or to replicate.
-    #[doc(hidden)]
     pub fn become_observer(&mut self) {
         self.is_observer = true;
     }
 
-    /// Unstable. Returns whether the session has [become an observer](Self::become_observer).
-    #[doc(hidden)]
+    /// Returns whether the session has [become an observer](Self::become_observer).
     #[must_use]
     pub fn is_observer(&self) -> bool {
         self.is_observer
@@ -424,8 +420,7 @@ impl Session {
         &self.endpoint
     }
 
-    /// Unstable. Returns whether the connection is encrypted, and how far the server is verified.
-    #[doc(hidden)]
+    /// Returns whether the connection is encrypted, and how far the server is verified.
     #[must_use]
     pub fn protection(&self) -> Protection {
         self.protection

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use selection::{MATCHES_FILTER, Parameters, SELECTED};
 pub use summary::{Summary, summary};
-#[doc(hidden)]
 pub use summary::{Tally, tally};
 use tokio_postgres::Row;
 use tokio_postgres::types::{PgLsn, ToSql};
@@ -138,8 +137,7 @@ impl DlqAdmin {
         field(&self.session.query_one(&sql(COUNT), &parameters.of_filter()).await?, "count")
     }
 
-    /// Unstable. Returns the identities of the entries that a fill or a backfill has written, in any state.
-    #[doc(hidden)]
+    /// Returns the identities of the entries that a fill or a backfill has written, in any state.
     pub async fn filled_identities(&self) -> Result<Vec<Identity>, Error> {
         let query = "SELECT id, timeline, commit_lsn, ordinal FROM walpost.dead_letter
                      WHERE relay = $1 AND timeline = 0 AND ordinal >= 0";
@@ -247,7 +245,7 @@ fn affected(row: &Row) -> Result<Affected, Error> {
         outbox: outbox(row)?,
         key: unescaped(row, "key")?,
         first: field(row, "first")?,
-        letters: field(row, "entries")?,
+        entries: field(row, "entries")?,
         in_front: field(row, "in_front")?,
         behind: field(row, "behind")?,
         staying: field(row, "staying")?,

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Gives a dead letter the columns that its table has now, so that `dlq replay --changed` reads the row as the stream
 //! would send it today.
 

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The queries about deferred rows that run outside the relay's store.
 
 use std::time::Duration;

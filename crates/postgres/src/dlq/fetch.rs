@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads the outbox row that a dead letter references.
 //!
 //! The row is encoded as pgoutput would send it: the same columns in the same order, each formatted by its type's

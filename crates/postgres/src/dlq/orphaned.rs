@@ -28,7 +28,7 @@ pub async fn names(session: &Session, relay: &str, slot: &SlotName) -> Result<Ve
 }
 
 /// Counts the open dead letters of the relay with this name.
-pub async fn open_letters(session: &Session, relay: &str) -> Result<u64, Error> {
+pub async fn open_dead_letters(session: &Session, relay: &str) -> Result<u64, Error> {
     let rows = or_empty(session.query(COUNT_OPEN, &[&relay]).await)?;
     let counts: Vec<i64> = rows.iter().map(|row| field(row, "entries")).collect::<Result<_, _>>()?;
     Ok(counts.first().and_then(|count| u64::try_from(*count).ok()).unwrap_or_default())

@@ -38,7 +38,7 @@ pub(super) fn keys(all: Vec<KeyEntries>) -> Result<Vec<Parked>, Error> {
     let mut damaged = Vec::new();
     for KeyEntries { queue, key, first_kept, entries, first, has_failed } in all {
         match key {
-            Ok(Some(key)) => drop(parked.insert(queue, Parked { key, letters: entries, first, has_failed })),
+            Ok(Some(key)) => drop(parked.insert(queue, Parked { key, entries, first, has_failed })),
             Ok(None) => {}
             Err(field) => damaged.push((queue, field, first_kept, entries, first)),
         }
@@ -46,7 +46,7 @@ pub(super) fn keys(all: Vec<KeyEntries>) -> Result<Vec<Parked>, Error> {
     for (queue, field, first_kept, entries, first) in damaged {
         match (parked.get_mut(&queue), first_kept) {
             (Some(parked), _) => {
-                parked.letters += entries;
+                parked.entries += entries;
                 parked.first = parked.first.earlier(first);
             }
             (None, Some(id)) => return Err(Error::Keyless { id, field }),
@@ -84,7 +84,7 @@ mod tests {
     }
 
     fn keys_of(all: Vec<KeyEntries>) -> Vec<(ParkingKey, u64, Place)> {
-        keys(all).unwrap().into_iter().map(|parked| (parked.key, parked.letters, parked.first)).collect()
+        keys(all).unwrap().into_iter().map(|parked| (parked.key, parked.entries, parked.first)).collect()
     }
 
     #[test]

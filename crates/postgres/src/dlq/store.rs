@@ -127,8 +127,7 @@ impl DlqTable {
         }
     }
 
-    /// Unstable. Returns the table names of the keys in the last inventory.
-    #[doc(hidden)]
+    /// Returns the table names of the keys in the last inventory.
     #[must_use]
     pub fn table_names(&self) -> TableNames {
         self.table_names.clone()
@@ -266,7 +265,7 @@ impl DeadLetters for DlqTable {
         // Release parked entries only after every entry's key has been validated.
         self.execute(&[(&statements::release_all(self.blocking()), vec![&relay, &FOLLOWS, &RELEASE_BATCH])]).await?;
         if let Some(row) = self.execute(&[(&statements::totals(), vec![&relay, &HUGE_ROW])]).await?.first() {
-            inventory.letters = count(row, "entries")?;
+            inventory.entries = count(row, "entries")?;
             inventory.roots = count(row, "failed_entries")?;
             inventory.parked_bytes = count(row, "parked_bytes")?;
             if let Some(id) = field::<Option<i64>>(row, "large_id")?.filter(|_| is_first) {
@@ -286,7 +285,7 @@ impl DeadLetters for DlqTable {
         Ok(self.execute(&[(&statements::any_head(self.blocking()), vec![&relay, &queues])]).await?.is_empty())
     }
 
-    async fn set_aside(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, Error> {
+    async fn write(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, Error> {
         if entries.is_empty() {
             return Ok(Vec::new());
         }

@@ -74,5 +74,5 @@ impl Functions {
 
 /// Returns the name of an outbox's function in the schema `walpost`.
 pub(crate) fn enqueue_name(outbox: &Outbox) -> &str {
-    outbox.router.extensions().enqueue_function.as_deref().unwrap_or(ENQUEUE)
+    outbox.router.mapping().enqueue_function.as_deref().unwrap_or(ENQUEUE)
 }

@@ -265,14 +265,14 @@ fn values_of(outbox: &Outbox) -> String {
 
 fn fields_of(outbox: &Outbox) -> String {
     let Outbox { table, router } = outbox;
-    let options = router.options();
+    let mapping = router.mapping();
     let fields = serde_json::json!({
         "version": FORMAT_VERSION,
         "schema_name": table.schema,
         "table_name": table.table,
-        "id_column": whole_column(outbox, &options.table_field_event_id),
-        "route_column": whole_column(outbox, &options.route_by_field),
-        "key_column": whole_column(outbox, &options.table_field_event_key),
+        "id_column": whole_column(outbox, &mapping.id_column),
+        "route_column": whole_column(outbox, &mapping.route_column),
+        "key_column": whole_column(outbox, &mapping.key_column),
     });
     format!("{}::jsonb", quote_literal(&fields.to_string()))
 }

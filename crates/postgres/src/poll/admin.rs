@@ -22,7 +22,6 @@ const ROUTE_CODES: &str = r"'^\[(topic_missing|topic_not_authorized|destination_
 
 /// The unsent rows and the instances of a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Summary {
     /// Rows that can be published now, or are claimed.
     pub pending: u64,
@@ -36,11 +35,9 @@ pub struct Summary {
     pub dead: u64,
     /// The age of the oldest row that is ready, if there is one and the table has a time column.
     pub oldest_ready: Option<Duration>,
-    /// Unstable. The same for the rows that wait for another attempt.
-    #[doc(hidden)]
+    /// The same for the rows that wait for another attempt.
     pub oldest_retrying: Option<Duration>,
-    /// Unstable. The parked rows by what they wait for.
-    #[doc(hidden)]
+    /// The parked rows by what they wait for.
     pub parked_rows: ParkedRows,
     /// The name of each running instance, and the number of its leases.
     pub instances: Vec<(String, u64)>,
@@ -51,7 +48,6 @@ const MAX_RETRY_REASONS: u32 = 20;
 
 /// A dead, retrying or parked row.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Blocking {
     /// Its ID.
     pub id: i64,
@@ -123,8 +119,7 @@ impl PolledTable {
         Ok(new + retrying)
     }
 
-    /// Unstable. Counts the same rows: those that have not failed yet, and those that have.
-    #[doc(hidden)]
+    /// Counts the same rows: those that have not failed yet, and those that have.
     pub async fn count_new_and_retrying(&self, session: &Session) -> Result<(u64, u64), Error> {
         let Sql { table, bucket, is_ready, is_timed, may_block, columns, statuses, .. } = &self.sql;
         let Columns { status, attempt_count, next_attempt_at: next, .. } = columns;
@@ -167,8 +162,7 @@ impl PolledTable {
         session.text_rows(&self.select_blocking(filter)).await?.iter().map(blocking_row).collect()
     }
 
-    /// Unstable. Like [`blocking`](Self::blocking), as a [long read](long_reads) that yields to a migration.
-    #[doc(hidden)]
+    /// Like [`blocking`](Self::blocking), as a [long read](long_reads) that yields to a migration.
     pub async fn blocking_as_long_read(&self, session: &Session, filter: &Filter) -> Result<Vec<Blocking>, Error> {
         let statements = format!("{}; {}", long_reads::mark_transaction(), self.select_blocking(filter));
         // The first row is the result of the mark.
@@ -204,8 +198,7 @@ impl PolledTable {
         Ok((row.parse("failed")?, row.parse("parked")?))
     }
 
-    /// Unstable. Counts the retrying rows that match a filter.
-    #[doc(hidden)]
+    /// Counts the retrying rows that match a filter.
     pub async fn count_retrying(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
         let statement = format!(
             "SELECT count(*) FROM (SELECT {} AS is_timed {}) AS selected WHERE is_timed",
@@ -243,8 +236,7 @@ impl PolledTable {
         format!("({is_timed} AND ({may_be_read}))")
     }
 
-    /// Unstable. Returns a view in which no filter matches a retrying row.
-    #[doc(hidden)]
+    /// Returns a view in which no filter matches a retrying row.
     #[must_use]
     pub fn without_retrying(&self) -> Self {
         let mut table = self.clone();
@@ -252,8 +244,7 @@ impl PolledTable {
         table
     }
 
-    /// Unstable. Returns a view in which a filter matches only failed rows, and no retrying or parked ones.
-    #[doc(hidden)]
+    /// Returns a view in which a filter matches only failed rows, and no retrying or parked ones.
     #[must_use]
     pub fn only_failed(&self) -> Self {
         let mut table = self.without_retrying();
@@ -261,16 +252,14 @@ impl PolledTable {
         table
     }
 
-    /// Unstable. Marks the unsent rows `o` that meet a condition as sent, and returns their number.
-    #[doc(hidden)]
+    /// Marks the unsent rows `o` that meet a condition as sent, and returns their number.
     pub async fn mark_sent(&self, session: &Session, condition: &str) -> Result<u64, Error> {
         let Sql { table, set_sent, is_open, is_dead, .. } = &self.sql;
         let update = format!("UPDATE {table} AS o SET {set_sent} WHERE (({is_open}) OR {is_dead}) AND ({condition})");
         changed(&self.sql, session, &update).await
     }
 
-    /// Unstable. Counts the rows that have failed or are parked, and the unsent rows from before a period of WAL mode.
-    #[doc(hidden)]
+    /// Counts the rows that have failed or are parked, and the unsent rows from before a period of WAL mode.
     pub async fn count_left(&self, session: &Session, period: Option<&Period>) -> Result<u64, Error> {
         let Sql { table, may_block, is_open, .. } = &self.sql;
         let is_older = format!("{} < {}", xid::of_row(), period.map_or(0, |period| period.since_xid));
@@ -287,8 +276,7 @@ impl PolledTable {
         session.text_row(&format!("SELECT count(*) FROM {table} WHERE {is_timed} AND NOT ({is_near})")).await?.number(0)
     }
 
-    /// Unstable. Returns whether an instance has ever polled the table.
-    #[doc(hidden)]
+    /// Returns whether an instance has ever polled the table.
     pub async fn was_polled(&self, session: &Session) -> Result<bool, Error> {
         let exists = format!("SELECT EXISTS (SELECT FROM walpost.lease WHERE outbox = {})", self.sql.name);
         Ok(session.text_row(&exists).await?.is_true(0))
@@ -321,8 +309,7 @@ impl PolledTable {
         self.drop_and_record(session, filter, &DeleteRecorder::default()).await
     }
 
-    /// Unstable. Like [`drop_blocking`](Self::drop_blocking), and records the count in the same transaction.
-    #[doc(hidden)]
+    /// Like [`drop_blocking`](Self::drop_blocking), and records the count in the same transaction.
     pub async fn drop_and_record(
         &self,
         session: &Session,
@@ -356,9 +343,8 @@ impl PolledTable {
     }
 
     /// Returns the clauses that select the rows of a filter.
-    /// Unstable. Returns one error for each route and code among the rows that wait for a retry. The first ones have
+    /// Returns one error for each route and code among the rows that wait for a retry. The first ones have
     /// different codes, so that the limit hides no cause.
-    #[doc(hidden)]
     pub async fn retry_reasons(&self, session: &Session) -> Result<Vec<RetryReason>, Error> {
         let Sql { table, may_block, is_timed, texts: [_, route, _], columns: Columns { id, last_error, .. }, .. } =
             &self.sql;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Notices the new rows of a polled table, without marking or locking any.
 //!
 //! IDs are not in commit order, so each call lists the newest IDs again and compares them with those that it has seen.

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds the ways in which a polled table can lose or delay events without any error.
 
 use walpost_core::codes;
@@ -55,7 +53,7 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
         ));
     }
 
-    if table.options.settings.is_ordered && !table.outbox.router.extensions().is_keyless {
+    if table.options.settings.is_ordered && !table.outbox.router.mapping().is_keyless {
         findings.extend(super::id_order::finding(session, table).await?);
     }
 
@@ -175,7 +173,7 @@ async fn abandoned_tables(session: &Session, table: &PolledTable) -> Result<Vec<
 }
 
 async fn has_undated_schedule(session: &Session, table: &PolledTable) -> Result<bool, Error> {
-    let has_timestamp = table.outbox.router.options().table_field_event_timestamp.is_some();
+    let has_timestamp = table.outbox.router.mapping().timestamp_column.is_some();
     if table.options.due_column.is_some() || !(has_timestamp || table.has_time()) {
         return Ok(false);
     }
@@ -192,7 +190,7 @@ async fn outdated_enqueue_zone<'a>(session: &Session, table: &'a PolledTable) ->
     if table.shape.kind_of(&table.options.columns.next_attempt_at) != Some(Kind::Timestamp) {
         return Ok(None);
     }
-    let zone = table.outbox.router.extensions().time_zone.as_ref().map_or("UTC", |zone| zone.name());
+    let zone = table.outbox.router.mapping().time_zone.as_ref().map_or("UTC", |zone| zone.name());
     let insert = format!("INSERT INTO {} ", quote_table(&table.outbox.table));
     let conversion = format!("not_before AT TIME ZONE {}", quote_literal(zone));
     let exists = format!(

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Keeps the outcomes of rows that cannot be changed for now, so that the other rows of their batch are not delayed.
 //!
 //! Another transaction may have locked a row, or a trigger or constraint may reject its update. Reads leave such a row

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Keeps an instance from polling beside one whose settings would make them lose or reorder events.
 
 use std::collections::BTreeMap;
@@ -61,7 +59,7 @@ impl SharedSettings {
     pub fn new(table: &PolledTable, sink_type: &str, profile: String) -> Self {
         let ordering = if table.options.settings.is_ordered { "key" } else { "none" };
         let router = &table.outbox.router;
-        let key = router.source(&router.options().table_field_event_key).to_string();
+        let key = router.source(&router.mapping().key_column).to_string();
         let status = table.options.sent_flag.as_ref().unwrap_or(&table.options.columns.status);
         let values = [
             ("sink.type", sink_type),

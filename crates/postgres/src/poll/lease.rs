@@ -29,8 +29,7 @@ impl Instance {
         self.renew(session, table, released, Duration::ZERO).await
     }
 
-    /// Unstable. Like [`lease`](Self::lease), but rewrites only the rows that are at least `renewal_age` old.
-    #[doc(hidden)]
+    /// Like [`lease`](Self::lease), but rewrites only the rows that are at least `renewal_age` old.
     pub async fn renew(
         &self,
         session: &Session,

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds the snapshot that keeps the index entries of published rows alive.
 //!
 //! Each read then visits all of them. It cannot start after them, because a late commit, a replay or an operator's

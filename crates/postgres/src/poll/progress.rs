@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds out from the table alone whether its rows are moving. Each query reads only the start of the partial indexes.
 
 use std::time::Duration;

@@ -60,8 +60,7 @@ impl PolledTable {
 }
 
 impl Pruning<'_> {
-    /// Unstable. Makes each batch record its count.
-    #[doc(hidden)]
+    /// Makes each batch record its count.
     #[must_use]
     pub fn recorded_by(self, recorder: DeleteRecorder) -> Self {
         Self { recorder, ..self }
@@ -145,12 +144,11 @@ impl Pruning<'_> {
         self.commit_and_count().await.map(drop)
     }
 
-    /// Unstable. Like [`commit`](Self::commit), but returns the number of deleted rows. A row that is locked or has
+    /// Like [`commit`](Self::commit), but returns the number of deleted rows. A row that is locked or has
     /// changed stays for the next prune.
     ///
     /// # Errors
     /// The rows cannot be deleted. The session must not be used again.
-    #[doc(hidden)]
     pub async fn commit_and_count(&self) -> Result<u64, Error> {
         let Sql { table, columns, version, prepare_triggers, .. } = self.sql;
         let id = &columns.id;

@@ -16,8 +16,8 @@ use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Cell, Column, Relation};
 use walpost_core::record::Record;
+use walpost_core::router::Binding;
 use walpost_core::router::event::Event;
-use walpost_core::router::{Binding, Routed};
 use walpost_core::table::description::{ColumnDescription, Description, TypeKind};
 use walpost_core::time::Timestamp;
 
@@ -243,22 +243,19 @@ impl Reader {
         self.hold_reason.as_deref()
     }
 
-    /// Unstable. Returns the OID of the table that had the outbox's name at the last read.
-    #[doc(hidden)]
+    /// Returns the OID of the table that had the outbox's name at the last read.
     #[must_use]
     pub fn table_oid(&self) -> Option<u32> {
         self.table_oid
     }
 
-    /// Unstable. Returns how long the last read took on the server, without the network's delay.
-    #[doc(hidden)]
+    /// Returns how long the last read took on the server, without the network's delay.
     #[must_use]
     pub fn server_time(&self) -> Duration {
         self.server_time
     }
 
-    /// Unstable. Makes the next reads leave out the rows whose outcomes are held.
-    #[doc(hidden)]
+    /// Makes the next reads leave out the rows whose outcomes are held.
     pub fn leave_out(&mut self, held: &HeldOutcomes) {
         self.exclusions = held.exclusions(&self.table.sql);
     }
@@ -271,7 +268,7 @@ impl Reader {
             let record = loop {
                 match self.route(&row, found.id, 0, now) {
                     Ok(record) => break Ok(record),
-                    Err(error @ (RouteError::Rejected(_) | RouteError::Filtered)) => break Err(error.into_released()),
+                    Err(error @ (RouteError::Rejected(_) | RouteError::Filtered)) => break Err(error.into_rejection()),
                     Err(RouteError::Pending(_)) if Instant::now() < until => sleep(SCHEMA_INTERVAL).await,
                     Err(RouteError::Pending(pending)) => {
                         self.hold_reason.get_or_insert(pending.reason);
@@ -314,7 +311,7 @@ impl Reader {
         let routed = if is_blocked { None } else { Some(self.route(&row, id, bytes, now)) };
         let is_pending = matches!(routed, Some(Err(RouteError::Pending(_))));
         // `route_pending` replaces a pending error, or ends the bucket before its row.
-        let record = routed.map(|routed| routed.map_err(RouteError::into_released));
+        let record = routed.map(|routed| routed.map_err(RouteError::into_rejection));
         let mut found = Row::new(id, row.number(KEY).ok(), row.number(ATTEMPTS).unwrap_or(0), record);
         found.version = Some(row.number(VERSION)?);
         found.is_scheduled = row.is_true(IS_TIMED) && found.attempts == 0;
@@ -337,11 +334,11 @@ impl Reader {
         }
         let columns = self.columns.iter().zip(FIELDS..);
         let named: Vec<_> = columns.filter_map(|(name, at)| Some((name.as_str(), row.text(at)?.as_bytes()))).collect();
-        let options = self.table.outbox.router.options();
-        let id = self.value(row, &options.table_field_event_id);
-        let key = self.value(row, &options.table_field_event_key);
+        let mapping = self.table.outbox.router.mapping();
+        let id = self.value(row, &mapping.id_column);
+        let key = self.value(row, &mapping.key_column);
         found.label = Some(Box::new(EventLabel::new(id.as_deref(), key.as_deref(), &named)));
-        found.route = self.value(row, &options.route_by_field).map(|route| String::from_utf8_lossy(&route).into());
+        found.route = self.value(row, &mapping.route_column).map(|route| String::from_utf8_lossy(&route).into());
     }
 
     /// Returns the column or JSON field with this name.
@@ -353,7 +350,7 @@ impl Reader {
 
     /// Returns whether the router finds a key in a row whose JSON the database could not read.
     fn has_key_unknown_to_sql(&self, row: &TextRow) -> bool {
-        let name = &self.table.outbox.router.options().table_field_event_key;
+        let name = &self.table.outbox.router.mapping().key_column;
         row.text(KEY).is_none() && self.table.options.settings.is_ordered && self.value(row, name).is_some()
     }
 
@@ -370,7 +367,7 @@ impl Reader {
         let cells: Vec<Cell<'_>> = ranges.into_iter().map(cell).collect();
         let identity = Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: id.cast_unsigned() };
         let event = Event { identity, commit_time: now, cells: &cells, frame: &frame };
-        let Routed::Record(record) = self.table.outbox.router.try_route(&mut self.binding, &event)?;
+        let record = self.table.outbox.router.route(&mut self.binding, &event)?;
         if self.has_key_unknown_to_sql(row) {
             let reason = "[json_field_invalid] PostgreSQL cannot read the JSON that holds the key or the route, so the \
                           row has no order; remove deep nesting, and characters that the database's encoding lacks";

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Keeps a row whose update fails from stopping the other rows of its statement.
 //!
 //! A trigger can raise any SQLSTATE, wait for a lock, or time out. An error therefore counts as a row's if a change

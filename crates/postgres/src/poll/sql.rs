@@ -6,6 +6,7 @@
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::dlq::OnBadRow;
 use walpost_core::poll::BUCKETS;
+use walpost_core::router::OrderScope;
 use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -93,7 +94,7 @@ impl Sql {
         let (columns, statuses) = (quoted_columns(&options.columns), literals(&options.statuses));
         let Columns { id, status, attempt_count, next_attempt_at: next, .. } = &columns;
         let router = &outbox.router;
-        let names = router.options();
+        let names = router.mapping();
         let value = |name: &str| match router.source(name) {
             // The planner would remove a constant from the statements, and then not match their order with an index.
             Source::Null => format!("nullif({id}, {id})"),
@@ -104,12 +105,12 @@ impl Sql {
             let is_read = router.source(name).column().is_some_and(exists);
             if is_read { format!("{}::text", value(name)) } else { "NULL::text".to_owned() }
         };
-        let key = value(&names.table_field_event_key);
-        let route = &names.route_by_field;
+        let key = value(&names.key_column);
+        let route = &names.route_column;
         // An index expression must be immutable, and the text of an enum is not.
         let is_json = matches!(router.source(route), Source::Json(_));
         let is_immutable = is_json || shape.is_none_or(|shape| has_fixed_text(shape, route));
-        let has_route_in_key = router.has_independent_routes() && is_immutable;
+        let has_route_in_key = router.order_scope() == OrderScope::Route && is_immutable;
         let is_parking = options.settings.is_ordered && options.settings.on_bad_row != OnBadRow::DeadLetter;
         let unroutable =
             (has_route_in_key && is_parking).then(|| UnroutableSql::new(router, &key, &value(route), is_json));
@@ -145,7 +146,7 @@ impl Sql {
             unroutable,
             is_ready: format!("{is_open} AND {next} IS NULL"),
             is_timed: format!("{is_open} AND {next} < 'infinity'"),
-            texts: [&names.table_field_event_id, route, &names.table_field_event_key].map(text),
+            texts: [&names.id_column, route, &names.key_column].map(text),
             is_open,
             is_sent,
             is_dead,

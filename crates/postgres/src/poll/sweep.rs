@@ -15,7 +15,6 @@ const RELEASED_ROWS: usize = 5000;
 
 /// The result of a [sweep](walpost_core::poll::Request::Sweep).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Sweep {
     /// The number of released rows. Unless it is 0, the rows that block their keys were not counted.
     pub released: u64,
@@ -31,8 +30,7 @@ pub struct Sweep {
     pub oldest_ready: Option<Duration>,
     /// The same for the rows that wait for another attempt.
     pub oldest_retrying: Option<Duration>,
-    /// Unstable. The parked rows by what they wait for.
-    #[doc(hidden)]
+    /// The parked rows by what they wait for.
     pub parked_rows: ParkedRows,
 }
 
@@ -53,8 +51,7 @@ impl PolledTable {
         self.sweep_except(session, &mut RejectedRows::default()).await
     }
 
-    /// Unstable. Like [`sweep`](Self::sweep), but remembers the rows that cannot be released.
-    #[doc(hidden)]
+    /// Like [`sweep`](Self::sweep), but remembers the rows that cannot be released.
     pub async fn sweep_except(&self, session: &Session, rejected: &mut RejectedRows) -> Result<Sweep, Error> {
         let heads = self.heads(session).await?;
         let mut released = 0;

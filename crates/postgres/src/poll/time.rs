@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Compares and writes time columns, which may hold local time.
 //!
 //! The sessions run in UTC, so a `timestamp` column without a configured zone needs no conversion.
@@ -31,7 +29,7 @@ pub(super) struct TimeColumn {
 impl TimeColumn {
     pub(super) fn new(name: &str, outbox: &Outbox, shape: Option<&Table>) -> Self {
         let is_local = shape.and_then(|shape| shape.kind_of(name)) == Some(Kind::Timestamp);
-        let zone = outbox.router.extensions().time_zone.as_ref().filter(|_| is_local);
+        let zone = outbox.router.mapping().time_zone.as_ref().filter(|_| is_local);
         Self { name: quote_identifier(name), zone: zone.map(|zone| quote_literal(zone.name())) }
     }
 

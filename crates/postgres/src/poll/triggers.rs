@@ -157,7 +157,7 @@ pub(crate) struct Bodies {
 impl Bodies {
     /// `shape` is `None` for a table that walpost creates.
     pub(crate) fn new(outbox: &Outbox, options: &Options, shape: Option<&Table>, partition_key: Vec<String>) -> Self {
-        let key = match outbox.router.source(&outbox.router.options().table_field_event_key) {
+        let key = match outbox.router.source(&outbox.router.mapping().key_column) {
             Source::Column(name) => Some(quote_identifier(name)),
             _ => None,
         };

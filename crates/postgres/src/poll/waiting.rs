@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Counts the dead, retrying and parked rows of a polled table in one read, for the relay and for `status`.
 
 use walpost_core::dlq::OnBadRow;

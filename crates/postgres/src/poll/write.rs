@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Stores the outcomes of published rows.
 
 mod marks;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Tracks the `ATTACH PARTITION` commands that a stream takes into account.
 //!
 //! In PostgreSQL 14, pgoutput remembers for the whole connection that a table is not published, and attaching the

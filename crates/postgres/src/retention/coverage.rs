@@ -28,7 +28,6 @@ const THE_ROW: &str = "(relay, outbox_schema, outbox_table) = ($1, $2, $3)";
 
 /// A period in which a relay has followed an outbox without a break. It lasts until now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Period {
     /// The outbox.
     pub table: TableName,

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds the partitions whose ranges need no update, because they have no new rows.
 //!
 //! The end of a range counts only after a break, and an early end only keeps rows from being pruned. The statistics are

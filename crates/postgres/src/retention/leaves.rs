@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads from the catalog what shows whether rows could enter a table or partition without passing through the stream.
 //!
 //! These queries take no lock on the outbox.

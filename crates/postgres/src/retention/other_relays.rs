@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds the rows that other relays on the same table still need.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,5 @@
 //! Maintains the daily partitions of an outbox that `walpost init --with-outbox --partitioned` has created.
 
-#[doc(hidden)]
 pub mod upkeep;
 
 use tokio_postgres::Row;
@@ -29,7 +28,6 @@ WHERE bounds[2]::timestamptz <= $2 AND isfinite(bounds[1]::timestamptz) ORDER BY
 
 /// A partition whose whole range has expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Partition {
     /// Its name, without the schema.
     pub name: String,

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Builds the SQL condition that a row was inserted while the relay followed its table.
 //!
 //! The time column only decides when a row expires. The proof that it was published rests on its transaction ID

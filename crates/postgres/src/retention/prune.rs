@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Counts and removes the expired rows of one outbox that are proven to be published.
 
 pub mod batch;
@@ -28,7 +26,6 @@ use crate::xid;
 
 /// What a prune may remove.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Criteria {
     /// Rows expire if their time is before this. With `None`, all rows have expired.
     pub cutoff: Option<Timestamp>,
@@ -44,7 +41,6 @@ pub struct Criteria {
 
 /// The expired rows, by what happens to them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Tally {
     /// Rows that are proven to be published.
     pub published: i64,
@@ -56,11 +52,9 @@ pub struct Tally {
     pub filtered: i64,
     /// Rows with an open dead letter.
     pub dead_letters: i64,
-    /// Unstable: rows that another relay may still need.
-    #[doc(hidden)]
+    /// Rows that another relay may still need.
     pub for_other_relays: i64,
-    /// Unstable: the unproven rows that an update may have made pass the filter.
-    #[doc(hidden)]
+    /// The unproven rows that an update may have made pass the filter.
     pub filter_unproven: i64,
 }
 

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Builds the SQL condition that some [`Range`] has a row.
 //!
 //! The server plans a statement's conditions once for each partition. A condition with a branch for each partition

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Detects a deletion that changes other outbox rows, through a foreign key, a trigger or a rule.
 
 use walpost_core::table::TableName;

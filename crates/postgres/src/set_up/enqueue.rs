@@ -74,11 +74,11 @@ impl<'a> Columns<'a> {
     fn assumed(wanted: &'a WantedEnqueue, polled: Option<NewTable>) -> Self {
         let router = &wanted.outbox.router;
         let mut added = router.required_columns();
-        added.push(&router.extensions().type_column);
+        added.push(&router.mapping().type_column);
         if wanted.has_walpost_layout || polled == Some(NewTable::Walpost) {
             added.extend(REFERENCE_COLUMNS);
         } else {
-            added.extend([router.options().route_by_field.as_str(), "aggregatetype"]);
+            added.extend([router.mapping().route_column.as_str(), "aggregatetype"]);
         }
         if wanted.has_walpost_layout || polled.is_some() {
             added.push(&wanted.schedule);

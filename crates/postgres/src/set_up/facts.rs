@@ -8,7 +8,7 @@ pub(super) mod schema;
 use std::collections::BTreeMap;
 
 use walpost_core::position::Checkpoint;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;
@@ -56,7 +56,7 @@ pub struct Facts {
     pub(super) database: Option<String>,
     pub(super) is_failover_slot: bool,
     /// What to report if all replication slots are in use.
-    pub(super) no_room: Option<Diagnostic>,
+    pub(super) no_room: Option<Problem>,
     /// The outboxes that are recorded for the slot.
     pub(super) recorded: Vec<TableName>,
     /// The existing schemas of the outboxes, and whether the role may create tables in each.
@@ -165,7 +165,7 @@ impl Facts {
         let outboxes: Vec<&str> = self.outboxes.iter().map(|outbox| outbox.subject.table.table.as_str()).collect();
         self.publications = inspect::publications_around(session, &wal.publications, &outboxes).await?;
         self.slot = inspect::slot_state(session, &wal.slot).await?;
-        self.is_failover_slot = failover::look(session, &wal.slot).await?.is_carried == Some(true);
+        self.is_failover_slot = failover::look(session, &wal.slot).await?.is_failover_slot == Some(true);
         if wal.records.is_some() {
             let records = OutboxRecords { session, slot: &wal.slot }.load().await?;
             self.recorded = records.into_iter().map(|record| record.columns.table).collect();

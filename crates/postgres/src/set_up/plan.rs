@@ -10,6 +10,8 @@ mod relay_tables;
 mod slot;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod wal_tests;
 
 use walpost_core::codes;
 use walpost_core::codes::Code;
@@ -19,9 +21,7 @@ use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use self::ownership::Ownership;
-pub(super) use self::publications::added_tables;
 use self::relay_tables::is_in_schema;
-pub(super) use self::slot::replacement_of;
 use super::facts::FIRST_VERSION;
 use super::step::Execution;
 use super::{Action, Caller, Facts, Source, Step, Wanted};
@@ -101,7 +101,7 @@ impl Plan {
     }
 
     /// Returns whether a step turns the slot into a failover slot. That needs a replication connection, so the caller
-    /// runs it with [`crate::admin::failover::carry_over`].
+    /// runs it with [`crate::admin::failover::enable`].
     #[must_use]
     pub fn enables_failover(&self) -> bool {
         self.steps.iter().any(|step| step.execution == Execution::Replication)

@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn reference_table_matches_its_migration() {
         let pairs = [("table.field.event.key", "aggregate_id"), ("route.by.field", "aggregate_type")];
-        let router = Router::new(router::Options::from_pairs(pairs).unwrap().options).unwrap();
+        let router = Router::new(router::Mapping::from_pairs(pairs).unwrap().options).unwrap();
         let outbox = Outbox { table: TableName { schema: "public".to_owned(), table: "outbox".to_owned() }, router };
         let words = |sql: &str| {
             let lines = sql.lines().filter(|line| !line.trim_start().starts_with("--"));

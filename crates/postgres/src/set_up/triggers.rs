@@ -19,7 +19,7 @@ use crate::poll::{Options, UnsentDeletes};
 /// Returns whether the settings call for the trigger that orders rows at their commit.
 fn wants_order(source: &PollSource) -> bool {
     let Options { settings, orders_at_commit, .. } = &source.options;
-    *orders_at_commit && settings.is_ordered && !source.outbox.router.extensions().is_keyless
+    *orders_at_commit && settings.is_ordered && !source.outbox.router.mapping().is_keyless
 }
 
 /// Returns whether the router publishes the ID. A writer may then know it, so it must not change.

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Selects and orders the rows of one table that a fill publishes.
 //!
 //! # Selection

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Keeps the rows of a gap on the server, in one held cursor for each table.
 //!
 //! The server stores a cursor's rows when its transaction commits. So a fill needs one connection however many tables

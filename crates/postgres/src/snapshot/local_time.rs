@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Converts times for comparisons with a `timestamp` column that holds local time.
 //!
 //! Each result is what the clocks show, as if that were UTC, because sessions read such a column in the same way.

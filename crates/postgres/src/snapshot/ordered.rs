@@ -27,7 +27,6 @@ const GROUP_BYTES: usize = 256 << 10;
 
 /// The rows to read, and their order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Selection {
     /// The columns to sort by. Two values of their types must be equal only if their texts are.
     pub order_by: Vec<String>,
@@ -89,7 +88,6 @@ pub async fn is_nondeterministic(session: &Session, table: &Table, column: &str)
 
 /// A position between two synthetic transactions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Cursor {
     /// The synthetic LSN, which is also the commit time of the next transaction.
     pub position: Lsn,

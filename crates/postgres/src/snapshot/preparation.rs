@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Estimates the size of a table read.
 
 use super::{Selection, Table};

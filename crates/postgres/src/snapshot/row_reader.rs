@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Runs the [long reads](long_reads) of a command on one session, however many tables it reads.
 //!
 //! A pager or Ctrl-Z can stop a command at any moment, so the session is marked and watched before it locks a table.

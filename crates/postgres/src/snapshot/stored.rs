@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads the rows of a table or an archive, each with its delivery state and its place in the order of the events.
 
 use futures_util::future::try_join_all;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds out what the transactions of some rows show about their order.
 
 use super::Table;

@@ -97,11 +97,10 @@ impl CatalogReader {
         Self { connection, endpoint, session: None }
     }
 
-    /// Unstable. Opens the session before its first use, unless it is open. The watcher reports when it ends.
+    /// Opens the session before its first use, unless it is open. The watcher reports when it ends.
     ///
     /// # Errors
     /// The server is unreachable, or rejected the connection.
-    #[doc(hidden)]
     pub async fn connect(&mut self) -> Result<Watcher, Error> {
         Ok(self.session().await?.watcher())
     }

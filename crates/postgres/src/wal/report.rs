@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Shows a streaming relay's progress in the keys of shared advisory locks, which one of its sessions holds.
 //!
 //! Every role can read those in `pg_locks`, taking them writes no WAL, and they end with the session. Monitoring makes

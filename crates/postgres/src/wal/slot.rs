@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Creates a replication slot, and reads its state.
 
 use std::time::Duration;

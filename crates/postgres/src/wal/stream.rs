@@ -89,8 +89,7 @@ impl StreamSettings {
         self
     }
 
-    /// Unstable. Sets whether the server sends logical messages, which any role can emit in any size.
-    #[doc(hidden)]
+    /// Sets whether the server sends logical messages, which any role can emit in any size.
     #[must_use]
     pub fn with_messages(mut self, wants_messages: bool) -> Self {
         self.wants_messages = wants_messages;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! The setting and the queries for transactions that the server streams before they commit.
 
 use std::collections::BTreeSet;

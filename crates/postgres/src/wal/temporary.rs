@@ -1,11 +1,8 @@
 //! Reads the WAL through a temporary slot, which disturbs no relay and disappears with its session.
 
-#[doc(hidden)]
 pub mod follower;
 pub mod older_rows;
-#[doc(hidden)]
 pub mod scan;
-#[doc(hidden)]
 pub mod unreadable;
 
 use bytes::Bytes;
@@ -59,8 +56,7 @@ impl TemporarySlot {
         Ok(Self { session, publications, wants_messages: true })
     }
 
-    /// Unstable. Sets whether reads return logical messages, which any role can emit in any size.
-    #[doc(hidden)]
+    /// Sets whether reads return logical messages, which any role can emit in any size.
     #[must_use]
     pub fn with_messages(self, wants_messages: bool) -> Self {
         Self { wants_messages, ..self }
@@ -91,11 +87,10 @@ impl TemporarySlot {
         self.oldest_waiting_xid(running.into()).await
     }
 
-    /// Unstable. Returns the oldest of `limit` and the transactions that are waiting in the slot.
+    /// Returns the oldest of `limit` and the transactions that are waiting in the slot.
     ///
     /// # Errors
     /// The server cannot decode the WAL.
-    #[doc(hidden)]
     pub async fn oldest_waiting_xid(&self, limit: i64) -> Result<u32, Error> {
         let limit = limit % crate::xid::EPOCH;
         self.session.query(AWAIT_FLUSH, &[]).await?;

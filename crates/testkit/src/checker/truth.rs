@@ -31,7 +31,6 @@ pub struct Expected {
 
 /// An error from reading the committed rows.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// The connection or the query failed.
     #[error("cannot read the committed rows")]

@@ -6,7 +6,6 @@ use std::{fmt, io};
 
 /// A failure to install, start, signal or query a server.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Error {
     /// An operating system call failed.
     Io {

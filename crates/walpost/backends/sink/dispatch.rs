@@ -117,8 +117,8 @@ macro_rules! dispatch {
                     in_transactions!(self, sink => sink.needs_reopening(), else false)
                 }
 
-                fn set_aside(&mut self, entry: &DeadLetter) -> Result<bool, Refusal> {
-                    in_transactions!(self, sink => sink.set_aside(entry), else Err(dlq_not_supported().into()))
+                fn write_dead_letter(&mut self, entry: &DeadLetter) -> Result<bool, Refusal> {
+                    in_transactions!(self, sink => sink.write_dead_letter(entry), else Err(dlq_not_supported().into()))
                 }
 
                 fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
@@ -148,12 +148,12 @@ macro_rules! dispatch {
                     each!(self, [$($more)?], sink => sink.begin_drain());
                 }
 
-                fn verdict(&self) -> Option<Failure> {
-                    each!(self, [$($more)?], sink => sink.verdict())
+                fn fatal_error(&self) -> Option<Failure> {
+                    each!(self, [$($more)?], sink => sink.fatal_error())
                 }
 
-                fn away(&self) -> Option<&str> {
-                    each!(self, [$($more)?], sink => sink.away())
+                fn outage(&self) -> Option<&str> {
+                    each!(self, [$($more)?], sink => sink.outage())
                 }
 
                 async fn reset(&mut self) -> Result<(), Failure> {

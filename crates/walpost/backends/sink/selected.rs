@@ -97,7 +97,7 @@ impl SelectedSink {
                 );
                 // A record does not name its outbox, so one outbox decides for all.
                 let mut outboxes = settings.all_outboxes().iter();
-                sink.order_across_topics(outboxes.any(|outbox| outbox.router.extensions().orders_across_topics));
+                sink.order_across_topics(outboxes.any(|outbox| outbox.router.mapping().orders_across_topics));
                 Ok(Self::Destination(Box::new(sink)))
             }
         }

@@ -6,7 +6,7 @@ use walpost_postgres::client::sql::Session;
 
 use super::file::{Outbox, Request};
 use super::poll;
-use crate::operations::checking::marker_indexes::{Marking, Problem, Usage};
+use crate::operations::checking::marker_indexes::{Marking, Obstacle, Usage};
 
 /// Adds a DECIDE for the indexes that need a marker, and a CHECK for those that may need one, or may need their rows to
 /// be deleted.
@@ -22,7 +22,7 @@ pub(super) async fn review(sql: &Session, outbox: &mut Outbox<'_>, request: &Req
     if matches!(usage.marking, Marking::Deletes) {
         return Ok(());
     }
-    match Problem::find(sql, name, &table, &usage).await? {
+    match Obstacle::find(sql, name, &table, &usage).await? {
         Some(problem) if problem.is_guess => {
             outbox.remarks.checks.push(format!("{}; {}", problem.message(), problem.hint()));
         }

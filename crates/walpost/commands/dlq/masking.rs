@@ -36,11 +36,11 @@ impl<'a> Masking<'a> {
 
     /// Returns the text to show for a column. Only what a record would reveal is shown.
     pub(super) fn column(self, name: &str, text: &[u8]) -> Vec<u8> {
-        let payload = self.router.source(&self.router.options().table_field_event_payload);
+        let payload = self.router.source(&self.router.mapping().payload_column);
         if self.is_payload(name) {
             return payload.value(text).map_or_else(|| MASK.into(), |payload| self.payload(&payload));
         }
-        if self.router.extensions().json_fields.iter().any(|field| field.column == name) {
+        if self.router.mapping().json_fields.iter().any(|field| field.column == name) {
             return MASK.into();
         }
         let is_shown = self.is_read(name) && !self.becomes_redacted_header(name) && !self.holds_headers(name);
@@ -48,7 +48,7 @@ impl<'a> Masking<'a> {
     }
 
     fn is_payload(self, column: &str) -> bool {
-        self.router.source(&self.router.options().table_field_event_payload).column() == Some(column)
+        self.router.source(&self.router.mapping().payload_column).column() == Some(column)
     }
 
     fn payload(self, text: &[u8]) -> Vec<u8> {
@@ -68,18 +68,18 @@ impl<'a> Masking<'a> {
     }
 
     fn becomes_redacted_header(self, column: &str) -> bool {
-        let placements = &self.router.options().table_fields_additional_placement;
+        let placements = &self.router.mapping().placements;
         let is_placed = placements.iter().any(|placed| match &placed.target {
             Target::Header(header) => placed.column == column && self.redactor.redacts_header(header),
             _ => false,
         });
-        let mut shaped = self.router.extensions().shape.headers.iter();
+        let mut shaped = self.router.mapping().shape.headers.iter();
         is_placed || shaped.any(|(header, source)| source.name == column && self.redactor.redacts_header(header))
     }
 
     fn holds_headers(self, column: &str) -> bool {
-        let extensions = self.router.extensions();
-        extensions.headers_column.as_deref() == Some(column) || extensions.trace_column.as_deref() == Some(column)
+        let mapping = self.router.mapping();
+        mapping.headers_column.as_deref() == Some(column) || mapping.trace_column.as_deref() == Some(column)
     }
 
     /// Masks the row, and replaces the record's value with the masked payload. The stored record cannot be trusted,

@@ -8,7 +8,7 @@ use std::time::Instant;
 use serde::Serialize;
 use walpost_core::codes;
 use walpost_core::dlq::admin::{Filter, Mark};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::Reason;
 use walpost_postgres::admin::repair;
@@ -55,7 +55,7 @@ impl Deleted {
             return Ok(());
         }
         let what = format!("it is too late to delete {}", counted(self.sending + self.escaped, "row"));
-        let failure = Diagnostic::new(codes::DLQ_TOO_LATE, what);
+        let failure = Problem::new(codes::DLQ_TOO_LATE, what);
         let failure = if self.escaped > 0 {
             let cause = format!("the relay has published or released {} meanwhile", counted(self.escaped, "row"));
             failure.cause(cause).hint("undo the effects in the consumers")
@@ -231,7 +231,7 @@ impl Admin<'_> {
             }
             DlqFormat::Payload => {
                 let router = &self.table.outbox().router;
-                let source = router.source(&router.options().table_field_event_payload);
+                let source = router.source(&router.mapping().payload_column);
                 let column = columns.iter().find(|(column, _)| source.column() == Some(column));
                 let text = column.and_then(|(_, value)| value.as_deref()).unwrap_or_default().as_bytes();
                 // A masked column holds only the payload, and a malformed one is shown whole.

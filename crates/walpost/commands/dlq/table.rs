@@ -127,7 +127,7 @@ fn row(entry: &Line<'_>) -> Vec<String> {
 pub(super) fn affected(affected: &[Affected]) -> Vec<String> {
     let row = |affected: &Affected| {
         vec![
-            affected.letters.to_string(),
+            affected.entries.to_string(),
             affected.first.to_string(),
             affected.in_front.to_string(),
             affected.behind.to_string(),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use walpost_core::codes;
 use walpost_core::dlq::admin::{Filter, Listed, State};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::Reason;
 use walpost_postgres::Error as PostgresError;
@@ -143,7 +143,7 @@ impl<'a> PendingDrop<'a> {
         }
         let hint = Hint::new("restart the relay, which ends its retries, and then run: ")
             .walpost(format!("dlq drop --id {} --yes", first_ids(&retried).join(",")));
-        let failure = Diagnostic::new(codes::DLQ_TOO_LATE, format!("it may be too late to drop {}", named(&retried)))
+        let failure = Problem::new(codes::DLQ_TOO_LATE, format!("it may be too late to drop {}", named(&retried)))
             .cause(format!("the relay may be retrying a replay, and has not confirmed the drop within {MAX_WAIT:?}"))
             .hint(hint);
         Err(CommandError::because(Exit::Findings, failure))
@@ -214,17 +214,16 @@ impl<'a> PendingUnmark<'a> {
 
     fn failure(&self, cause: &str) -> CommandError {
         let hint = Hint::new("stop all instances, and run this command again for those that are still open");
-        let failure =
-            Diagnostic::new(codes::DLQ_TOO_LATE, format!("it is too late to unmark {}", named(&self.reached)))
-                .cause(cause)
-                .hint(hint);
+        let failure = Problem::new(codes::DLQ_TOO_LATE, format!("it is too late to unmark {}", named(&self.reached)))
+            .cause(cause)
+            .hint(hint);
         CommandError::because(Exit::Findings, failure)
     }
 }
 
 /// Returns the error for dead letters that the relay has published before it read their drop.
 pub(super) fn already_sent(ids: &Ids) -> CommandError {
-    let failure = Diagnostic::new(codes::DLQ_TOO_LATE, format!("it is too late to drop {}", named(ids)))
+    let failure = Problem::new(codes::DLQ_TOO_LATE, format!("it is too late to drop {}", named(ids)))
         .cause("the relay has already published each such event")
         .hint("undo its effects in the consumers");
     CommandError::because(Exit::Findings, failure)

@@ -40,7 +40,7 @@ impl Search {
         let mut key_paths = Vec::new();
         for outbox in settings.outboxes().iter() {
             id_paths.push((&outbox.table, tables::id_path(outbox)));
-            let key = &outbox.router.options().table_field_event_key;
+            let key = &outbox.router.mapping().key_column;
             if outbox.router.source(key).column().is_some() {
                 key_paths.push((&outbox.table, column_path(&outbox.router, key)));
             }

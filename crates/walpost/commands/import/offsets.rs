@@ -39,7 +39,7 @@ use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::recovering::continuity;
 use crate::operations::setting_up::setup::{create_prepared, inspect_for_another_checkpoint};
-use crate::output::{self, Problem};
+use crate::output::{self, ProblemLines};
 
 /// A generous limit: a real offsets file is a few kilobytes.
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -176,7 +176,7 @@ async fn prepare(settings: &Settings) -> Result<(), CommandError> {
     let preparation = inspect_for_another_checkpoint(settings).await?;
     let warnings = preparation.adoption_warnings(settings).await?;
     for warning in checks::gaps::with_unreadable_slot(settings, warnings).await? {
-        output::error_problem(&Problem::new("warning", warning));
+        output::error_problem(&ProblemLines::new("warning", warning));
     }
     Ok(create_prepared(settings, preparation).await?)
 }

@@ -1,7 +1,7 @@
 //! `walpost init --confirm`: allows changes that the relay has refused, or that it waits with.
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::client::sql;
 
@@ -104,6 +104,6 @@ fn pending_changes() -> Hint {
 }
 
 fn not_confirmed(name: &str, cause: String, hint: Hint) -> CommandError {
-    let failure = Diagnostic::new(codes::USAGE, format!("cannot confirm {name:?}"));
+    let failure = Problem::new(codes::USAGE, format!("cannot confirm {name:?}"));
     CommandError::because(Exit::Usage, failure.cause(cause).hint(hint))
 }

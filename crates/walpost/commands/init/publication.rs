@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
@@ -232,7 +232,7 @@ fn rejection(error: &PostgresError, change: PublicationChange, command: &str) ->
             refusal(codes::PUBLICATION_CHANGE_DENIED, chain(error), as_administrator(command))
         }
         _ if error.is_lock_timeout() => {
-            let failure = Diagnostic::new(codes::WAITING_FOR_LOCK, "nothing was changed")
+            let failure = Problem::new(codes::WAITING_FOR_LOCK, "nothing was changed")
                 .cause("another session has locked the publication or one of its tables")
                 .hint(Hint::new("when its migration or maintenance has finished, run: ").walpost(command));
             CommandError::because(Exit::Unreachable, failure)
@@ -242,5 +242,5 @@ fn rejection(error: &PostgresError, change: PublicationChange, command: &str) ->
 }
 
 fn refusal(code: codes::Code, cause: String, hint: Hint) -> CommandError {
-    CommandError::because(Exit::SourceRefused, Diagnostic::new(code, "nothing was changed").cause(cause).hint(hint))
+    CommandError::because(Exit::SourceRefused, Problem::new(code, "nothing was changed").cause(cause).hint(hint))
 }

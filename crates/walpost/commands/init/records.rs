@@ -2,7 +2,7 @@
 
 use walpost_core::codes;
 use walpost_core::continuity::{Occasion, OpenGap, OutboxRecord};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
@@ -102,5 +102,5 @@ async fn find(sql: &sql::Session, settings: &Settings, table: &TableName) -> Res
 }
 
 fn refusal(cause: String, hint: impl Into<Hint>) -> CommandError {
-    CommandError::because(Exit::Usage, Diagnostic::new(codes::USAGE, "nothing was changed").cause(cause).hint(hint))
+    CommandError::because(Exit::Usage, Problem::new(codes::USAGE, "nothing was changed").cause(cause).hint(hint))
 }

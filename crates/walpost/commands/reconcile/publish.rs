@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::inserts::RowKey;
@@ -88,7 +88,7 @@ pub(super) async fn missing(
     let published = position.get().events;
     entry.end(published, outcome.is_ok()).await;
     if let Err(Interruption { exit, cause }) = outcome {
-        let failure = Diagnostic::new(codes::RECONCILE_PUBLISH_FAILED, "cannot publish all missing events")
+        let failure = Problem::new(codes::RECONCILE_PUBLISH_FAILED, "cannot publish all missing events")
             .cause(cause)
             .hint("to publish the rest, run this command again");
         return Err(CommandError::because(exit, failure).into());

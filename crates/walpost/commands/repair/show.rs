@@ -10,7 +10,7 @@ use crate::config::Settings;
 use crate::exit::Exit;
 use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
 use crate::operations::recovering::lost_slot::facts::OutboxAnalysis;
-use crate::output::{self, Line, Problem};
+use crate::output::{self, Line, ProblemLines};
 
 /// Prints the report. Exits with 0 if the relay can start, and otherwise with the code that `walpost run` would exit
 /// with.
@@ -28,7 +28,7 @@ pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: 
     } else {
         print_state(settings, diagnosis);
         if let Some(problem) = &problem {
-            output::report_problem(&Problem::of_lines(12, &Line::of_problem("problem", problem.clone())));
+            output::report_problem(&ProblemLines::of_lines(12, &Line::of_problem("problem", problem.clone())));
         }
         print_loss(diagnosis, &analysis);
         print_options(&options);

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use serde::de::IgnoredAny;
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::time::Timestamp;
 use walpost_events::Key;
 use walpost_postgres::Error as PostgresError;
@@ -52,7 +52,7 @@ impl Archives {
         let mut keys = keys.map_err(CommandError::usage)?;
         keys.extend(settings.archive_key().cloned());
         let files = files_in(directory).map_err(|error| {
-            let failure = Diagnostic::new(codes::ARCHIVE_UNREADABLE, format!("cannot read the directory {directory}"));
+            let failure = Problem::new(codes::ARCHIVE_UNREADABLE, format!("cannot read the directory {directory}"));
             CommandError::because(Exit::Usage, failure.cause(error.to_string()).hint("correct --archive"))
         })?;
         let tables: Vec<String> = settings.outboxes().iter().map(|outbox| name_of_table(&outbox.table)).collect();
@@ -60,11 +60,11 @@ impl Archives {
         let hint = "a file's name must start with the current name of its table, and subdirectories are not read";
         if files.is_empty() {
             let what = format!("{directory} has no archive of {}", settings.outbox_names());
-            return Err(CommandError::because(Exit::Usage, Diagnostic::new(codes::ARCHIVE_MISMATCH, what).hint(hint)));
+            return Err(CommandError::because(Exit::Usage, Problem::new(codes::ARCHIVE_MISMATCH, what).hint(hint)));
         }
         if let Some(other) = others.first() {
             let what = format!("ignoring {}, such as {}", counted(others.len() as u64, "file"), other.path.display());
-            output::warning(&Diagnostic::new(codes::REPLAY_INCOMPLETE, what).hint(hint));
+            output::warning(&Problem::new(codes::REPLAY_INCOMPLETE, what).hint(hint));
         }
         if let Some(file) = files.iter().find(|file| tables.iter().filter(|table| **table == file.table).count() > 1) {
             return Err(mismatch(&file.path, "its name fits several outboxes", "use a configuration with one of them"));
@@ -170,6 +170,6 @@ fn conversion_error(path: &Path, error: PostgresError) -> SetupError {
 }
 
 fn mismatch(path: &Path, cause: &str, hint: &str) -> CommandError {
-    let failure = Diagnostic::new(codes::ARCHIVE_MISMATCH, format!("cannot replay {}", path.display()));
+    let failure = Problem::new(codes::ARCHIVE_MISMATCH, format!("cannot replay {}", path.display()));
     CommandError::because(Exit::Usage, failure.cause(cause).hint(hint))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use indicatif::ProgressBar;
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::record::Record;
 use walpost_core::rows::{Reason, State};
@@ -216,12 +216,12 @@ impl Tally {
         if oldest < recorded_since {
             let what =
                 "erasures by walpost versions before 0.1.1 are unknown, so those events are sent if their rows remain";
-            output::warning(&Diagnostic::new(codes::REPLAY_ERASURES_UNKNOWN, what));
+            output::warning(&Problem::new(codes::REPLAY_ERASURES_UNKNOWN, what));
         }
         let known_since = recorded_since.before(settings.dead_letter().keep_ended());
         if oldest < known_since {
             let what = format!("dead letters that were dropped before {} may be sent", known_since.to_rfc3339());
-            let warning = Diagnostic::new(codes::REPLAY_DROPS_UNKNOWN, what).cause("nothing has a record of them");
+            let warning = Problem::new(codes::REPLAY_DROPS_UNKNOWN, what).cause("nothing has a record of them");
             output::warning(&warning.hint(Hint::new("to see whether there were any, run: ").walpost("history")));
         }
     }
@@ -230,7 +230,7 @@ impl Tally {
         if self.archived_tombstones > 0 {
             let what = format!("sending {} without a value", counted(self.archived_tombstones, "event"));
             let cause = "an archive stores the JSON value null like SQL NULL, which is a tombstone";
-            output::warning(&Diagnostic::new(codes::REPLAY_NULL_PAYLOADS, what).cause(cause));
+            output::warning(&Problem::new(codes::REPLAY_NULL_PAYLOADS, what).cause(cause));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
@@ -77,7 +77,7 @@ pub(super) async fn outboxes(
     if !settings.is_polling() && request.archive.is_none() {
         long_reads::mark(sql).await?;
         if !backfill::pending(sql, settings, true).await?.is_empty() {
-            let failure = Diagnostic::new(codes::BACKFILLING, "cannot replay").cause("a backfill has not finished");
+            let failure = Problem::new(codes::BACKFILLING, "cannot replay").cause("a backfill has not finished");
             return Err(CommandError::because(Exit::Usage, failure.hint("let the relay finish it first")).into());
         }
         evidence = Evidence::Progress(Some(await_confirmed(sql, settings).await?));
@@ -154,7 +154,7 @@ impl Planner<'_> {
         if has_repeated_hour(self.sql, self.request.since(), until, zone).await? {
             let what = format!("all rows that may be from the period are sent, and \"{time}\" does not order them all");
             let cause = format!("the clocks of {zone} were set back, so they showed one hour twice");
-            output::warning(&Diagnostic::new(codes::REPLAY_REPEATED_HOUR, what).cause(cause));
+            output::warning(&Problem::new(codes::REPLAY_REPEATED_HOUR, what).cause(cause));
         }
         Ok(())
     }
@@ -181,7 +181,7 @@ fn named_order(readable: &Readable, name: &str) -> Result<Order, CommandError> {
     }
     let what = format!("{} has no integer or timestamp column \"{name}\"", readable.table.name);
     let hint = "pass such a column to --order-by, or header:sequence for numbered events";
-    Err(CommandError::because(Exit::Usage, Diagnostic::new(codes::SELECTION_INVALID, what).hint(hint)))
+    Err(CommandError::because(Exit::Usage, Problem::new(codes::SELECTION_INVALID, what).hint(hint)))
 }
 
 /// Returns a line for the order of each table. Many tables with the same order share one.
@@ -220,7 +220,7 @@ impl Plan {
 /// Warns about the events of the period that the replay cannot find.
 pub(super) fn warn_about_missing_rows(settings: &Settings, request: &Request, plans: &[Plan]) {
     if settings.reads(Input::Messages) {
-        output::warning(&Diagnostic::new(codes::REPLAY_INCOMPLETE, "logical messages leave no rows to resend"));
+        output::warning(&Problem::new(codes::REPLAY_INCOMPLETE, "logical messages leave no rows to resend"));
     }
     for plan in plans {
         let Some(pruned) = plan.pruned_before else { continue };
@@ -234,7 +234,7 @@ pub(super) fn warn_about_missing_rows(settings: &Settings, request: &Request, pl
             }
             _ => continue,
         };
-        output::warning(&Diagnostic::new(codes::REPLAY_INCOMPLETE, what).hint(hint));
+        output::warning(&Problem::new(codes::REPLAY_INCOMPLETE, what).hint(hint));
     }
 }
 
@@ -254,7 +254,7 @@ pub(super) fn warn_about_order(settings: &Settings, request: &Request, plans: &[
     {
         let what =
             format!("the commit order is unknown, and \"{column}\" can differ from it where transactions overlapped");
-        output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).hint(ORDER_HINT));
+        output::warning(&Problem::new(codes::REPLAY_ORDER_UNPROVEN, what).hint(ORDER_HINT));
     }
     let is_number = |order: &Order| matches!(order, Order::Integer(_) | Order::Header(_));
     let has_ties = |plan: &&Plan| may_have_ties && !plan.query.order.iter().any(is_number);
@@ -262,6 +262,6 @@ pub(super) fn warn_about_order(settings: &Settings, request: &Request, plans: &[
         let unit = if request.archive.is_some() { "transaction" } else { "statement" };
         let what = format!("a key's events from one {unit} may be out of order");
         let cause = format!("{} has no serial column", plan.outbox.table);
-        output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).cause(cause).hint(ORDER_HINT));
+        output::warning(&Problem::new(codes::REPLAY_ORDER_UNPROVEN, what).cause(cause).hint(ORDER_HINT));
     }
 }

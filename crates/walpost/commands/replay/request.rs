@@ -9,7 +9,7 @@ use walpost_core::router::outbox::covers;
 use walpost_core::table::TableName;
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
@@ -116,7 +116,7 @@ impl Request {
         } else {
             return Ok(());
         };
-        Err(CommandError::because(Exit::Usage, Diagnostic::new(codes::USAGE, "cannot replay").cause(cause).hint(hint)))
+        Err(CommandError::because(Exit::Usage, Problem::new(codes::USAGE, "cannot replay").cause(cause).hint(hint)))
     }
 
     /// Returns the options for the audit trail.
@@ -158,7 +158,7 @@ impl Progress {
             true => history::progress(sql, settings.name(), id).await?,
             false => None,
         };
-        let failure = Diagnostic::new(codes::REPLAY_NOT_RESUMABLE, format!("cannot resume replay {id}"));
+        let failure = Problem::new(codes::REPLAY_NOT_RESUMABLE, format!("cannot resume replay {id}"));
         let failure = match stored.and_then(|json| serde_json::from_str::<Self>(&json).ok()) {
             Some(mut progress) if progress.key_count == count => {
                 progress.request.selection.keys.clone_from(keys);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::record::{Header, Record};
 use walpost_postgres::Error as PostgresError;
@@ -62,7 +62,7 @@ pub(super) async fn run(
     let what = format!("the replay stopped after {} of {total} events", tracker.position.get().events);
     let skip = if exit == Exit::BadRow { "to skip rejected events, start a new replay with --skip-bad; " } else { "" };
     let hint = Hint::new(skip).append(progress.resume_hint(entry.id));
-    let failure = Diagnostic::new(codes::REPLAY_INTERRUPTED, what).cause(cause).hint(hint);
+    let failure = Problem::new(codes::REPLAY_INTERRUPTED, what).cause(cause).hint(hint);
     Err(CommandError::because(exit, failure))
 }
 
@@ -121,5 +121,5 @@ impl Tracker<'_> {
 
 fn warn_unsaved(error: &PostgresError) {
     let what = "cannot store the progress, so a resumed replay would repeat more events";
-    output::warning(&Diagnostic::new(codes::HISTORY_NOT_RECORDED, what).cause(chain(error)));
+    output::warning(&Problem::new(codes::HISTORY_NOT_RECORDED, what).cause(chain(error)));
 }

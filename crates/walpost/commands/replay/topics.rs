@@ -1,7 +1,7 @@
 //! Keeps a replay from replacing the newer values of a compacted topic.
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_kafka::reader::events::{is_compacted, topic_exists};
 
 use super::Request;
@@ -20,7 +20,7 @@ pub(super) async fn check(settings: &Settings, request: &Request, tally: &Tally)
     };
     for topic in destinations {
         if !topic_exists(&reader, topic).map_err(|error| read_error(&error))? {
-            let warning = Diagnostic::new(codes::TOPIC_MISSING, format!("the topic {topic} does not exist"));
+            let warning = Problem::new(codes::TOPIC_MISSING, format!("the topic {topic} does not exist"));
             output::warning(&warning.hint("create it, unless the brokers or [sink.topic_creation] do"));
             continue;
         }
@@ -30,7 +30,7 @@ pub(super) async fn check(settings: &Settings, request: &Request, tally: &Tally)
             None => "without the DescribeConfigs ACL, compaction cannot be ruled out",
         };
         let what = format!("old events could replace newer values in {topic}");
-        let danger = Diagnostic::new(codes::REPLAY_COMPACTED, what).cause(cause);
+        let danger = Problem::new(codes::REPLAY_COMPACTED, what).cause(cause);
         if tally.topics.contains_key(topic) {
             let hint = "nothing was sent. Send the events to another topic with --to, or select others with --topic";
             return Err(CommandError::because(Exit::SinkRefused, danger.hint(hint)));

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use walpost_core::codes;
 use walpost_core::position::{Identity, NO_TIMELINE};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Header, Headers, Record};
 use walpost_postgres::snapshot::stored::SortKey;
@@ -215,7 +215,7 @@ fn take_name(from: &mut Bytes) -> io::Result<Arc<str>> {
 
 fn failed(error: &io::Error) -> CommandError {
     let what = format!("cannot use a temporary file in {}", std::env::temp_dir().display());
-    let failure = Diagnostic::new(codes::REPLAY_SPOOL_FAILED, what)
+    let failure = Problem::new(codes::REPLAY_SPOOL_FAILED, what)
         .cause(error.to_string())
         .hint("set TMPDIR to a writable directory with room for all records, or select a shorter period");
     CommandError::because(Exit::Usage, failure)

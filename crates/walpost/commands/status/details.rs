@@ -14,7 +14,7 @@ use crate::checks::{Context, Position};
 use crate::commands::dlq::printable;
 use crate::config::Settings;
 use crate::operations::monitoring::endpoint::Readiness;
-use crate::output::{self, Line, Problem};
+use crate::output::{self, Line, ProblemLines};
 use crate::report::COLUMN;
 use crate::telemetry::server::wall_clock;
 
@@ -63,7 +63,7 @@ pub(super) async fn print_objects(context: &Context) {
         }
         Err(error) => lines.push(Line::new("objects", format!("cannot be listed: {}", chain(&error)))),
     }
-    output::report_problem(&Problem::of_lines(COLUMN, &lines));
+    output::report_problem(&ProblemLines::of_lines(COLUMN, &lines));
 }
 
 pub(super) fn endpoint(settings: &Settings, relay: &Readiness) -> String {

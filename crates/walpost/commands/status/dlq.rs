@@ -11,7 +11,7 @@ use crate::output::counted;
 pub(super) fn text(status: &DlqStatus) -> String {
     match status {
         DlqStatus::NoTable => "[dlq_table_missing] the table walpost.dead_letter does not exist".to_owned(),
-        DlqStatus::Open(tally) if tally.summary.letters == 0 => "none".to_owned(),
+        DlqStatus::Open(tally) if tally.summary.entries == 0 => "none".to_owned(),
         DlqStatus::Open(tally) => counts(tally),
         DlqStatus::Unreadable(_) => "unknown".to_owned(),
     }
@@ -23,7 +23,7 @@ fn counts(Tally { summary, counts, .. }: &Tally) -> String {
         return format!("{deferred} deferred");
     }
     let kinds = Vec::from_iter(kinds.iter().map(|(count, name)| format!("{count} {name}")));
-    let mut parts = vec![format!("{} open ({})", summary.letters, kinds.join(", "))];
+    let mut parts = vec![format!("{} open ({})", summary.entries, kinds.join(", "))];
     if summary.parked_bytes > 0 {
         parts.push(format!("{} parked or deferred", HumanBytes(summary.parked_bytes.unsigned_abs())));
     }
@@ -49,7 +49,7 @@ mod tests {
     use crate::commands::status::json::DeadLetters;
 
     const SUMMARY: Summary = Summary {
-        letters: 5,
+        entries: 5,
         roots: 2,
         keys: 2,
         parked_bytes: 1536,

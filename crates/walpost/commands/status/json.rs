@@ -197,7 +197,7 @@ impl DeadLetters {
             DlqStatus::Unreadable(_) => return None,
             DlqStatus::NoTable => None,
             DlqStatus::Open(Tally { summary, .. }) => Some(DeadLetterCounts {
-                letters: summary.letters,
+                letters: summary.entries,
                 roots: summary.roots,
                 keys: summary.keys,
                 parked_bytes: summary.parked_bytes,

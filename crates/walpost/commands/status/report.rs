@@ -9,7 +9,7 @@ use crate::checks::dlq::DlqStatus;
 use crate::commands::dlq::printable_line;
 use crate::config::Settings;
 use crate::operations::monitoring::endpoint::Readiness;
-use crate::output::{self, Line, Problem};
+use crate::output::{self, Line, ProblemLines};
 use crate::report::problems::Detail;
 use crate::report::{COLUMN, Events, Relay, Report, Route, Wal};
 
@@ -18,7 +18,7 @@ pub(super) fn print(settings: &Settings, status: &Status<'_>, detail: Detail) {
     if detail == Detail::Short && is_unheard(status) {
         lines.push(Line::new("endpoint", details::endpoint(settings, &status.relay)));
     }
-    output::report_problem(&Problem::of_lines(COLUMN, &lines));
+    output::report_problem(&ProblemLines::of_lines(COLUMN, &lines));
     if detail == Detail::Full {
         details::print(settings, status);
     }

@@ -15,7 +15,7 @@ use crate::commands::Outcome;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::monitoring::endpoint::{self, FetchError};
-use crate::output::{self, Line, Problem};
+use crate::output::{self, Line, ProblemLines};
 use crate::report::COLUMN;
 use crate::telemetry::page::DATA_PATH;
 use crate::telemetry::page::report::Report;
@@ -45,7 +45,7 @@ pub(crate) async fn watch(settings: Settings) -> Outcome {
 async fn refresh(settings: &Settings, address: SocketAddr) -> Outcome {
     let (before, after) = if io::stdout().is_terminal() { (CLEAR_SCREEN, "") } else { ("", "\n") };
     loop {
-        let frame = Problem::of_lines(COLUMN, &lines(settings, address).await?);
+        let frame = ProblemLines::of_lines(COLUMN, &lines(settings, address).await?);
         let mut text = output::laid_out(&frame.into_text(), &Term::stdout());
         if let Some((rows, columns)) = Term::stdout().size_checked() {
             text = top_of(&text, rows.into(), columns.into());

@@ -2,7 +2,7 @@
 
 use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::{Outbox, Outboxes};
@@ -118,7 +118,7 @@ impl Tables<'_> {
     /// Returns a record if it has a selected topic, and warns about a row that has no record.
     pub(super) fn selected(&self, routed: Option<Result<Record, RowError>>) -> Option<Record> {
         let warn = |error: &RowError| {
-            output::warning(&Diagnostic::new(codes::TAIL_BAD_ROW, "a row cannot be published").cause(&error.reason));
+            output::warning(&Problem::new(codes::TAIL_BAD_ROW, "a row cannot be published").cause(&error.reason));
         };
         routed?.inspect_err(warn).ok().filter(|record| self.options.selection.has_topic_of(record))
     }

@@ -4,7 +4,7 @@
 
 use walpost_core::connect;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::router::{Connector, Options, Router};
+use walpost_core::router::{Connector, Mapping, Router};
 use walpost_core::util::options::OptionError;
 #[cfg(feature = "kafka")]
 use walpost_kafka::Limits;
@@ -13,7 +13,7 @@ pub use walpost_kafka::Settings as KafkaSettings;
 use walpost_postgres::ConnectionSettings;
 
 use super::router_checks;
-use crate::debezium::options;
+use walpost_import::options;
 
 /// An uninhabited placeholder for builds without Kafka.
 #[cfg(not(feature = "kafka"))]
@@ -72,13 +72,13 @@ pub(super) fn connector<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, run
 /// Validates the router options, individually and in combination with the connector options.
 pub(super) fn router<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, connector: Connector) -> Validation<Router> {
     let pairs: Vec<_> = pairs.collect();
-    let parsed = Options::from_pairs(pairs.iter().copied()).map_err(|errors| {
+    let parsed = Mapping::from_pairs(pairs.iter().copied()).map_err(|errors| {
         let errors = to_issues(with_topic_errors(errors, &pairs, &connector));
         explain_undecided(with_variable_hints(errors, &pairs), &[])
     })?;
     let router = Router::of_connector(parsed.options, connector)
         .map_err(|errors| with_variable_hints(to_issues(errors), &pairs))?;
-    if let Some(reason) = router_checks::illegal_topic(router.options()) {
+    if let Some(reason) = router_checks::illegal_topic(router.mapping()) {
         return Err(vec![Issue::for_option("route.topic.replacement", reason)]);
     }
     let hints = pairs.iter().filter_map(|(name, _)| Some(Issue::for_option(*name, variable_hint(name, &pairs)?)));
@@ -113,7 +113,7 @@ fn with_topic_errors(mut errors: Vec<OptionError>, pairs: &[(&str, &str)], conne
         return errors;
     }
     let topic = pairs.iter().copied().filter(|(name, _)| is_topic_option(name));
-    let parsed = Options::from_pairs(topic).ok();
+    let parsed = Mapping::from_pairs(topic).ok();
     let more = parsed.and_then(|parsed| Router::of_connector(parsed.options, connector.clone()).err());
     errors.extend(more.into_iter().flatten().filter(|error| is_topic_option(&error.option)));
     errors

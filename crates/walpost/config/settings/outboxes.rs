@@ -35,13 +35,10 @@ pub(super) struct OutboxSettings {
 
 impl OutboxSettings {
     /// Returns the settings of a table that matches this pattern. The pattern keeps the pipeline for all of them.
-    fn for_table(&self, table: &TableName) -> Option<Self> {
-        let mut extensions = self.outbox.router.extensions().clone();
-        extensions.input = Input::Table;
-        // Only a changed regex router can be rejected.
-        let router = self.outbox.router.clone().with_extensions(extensions).ok()?;
+    fn for_table(&self, table: &TableName) -> Self {
+        let router = self.outbox.router.for_one_table();
         let outbox = Outbox { table: table.clone(), router };
-        Some(Self { outbox, has_walpost_layout: false, pipeline: None, ..self.clone() })
+        Self { outbox, has_walpost_layout: false, pipeline: None, ..self.clone() }
     }
 
     fn without_transforms(&self) -> Self {
@@ -56,9 +53,8 @@ impl PartialEq for OutboxSettings {
         let Self { outbox: Outbox { table, router }, backfill, time_column, has_walpost_layout, pipeline } = self;
         let other_router = &other.outbox.router;
         *table == other.outbox.table
-            && router.options() == other_router.options()
+            && router.mapping() == other_router.mapping()
             && router.connector().options() == other_router.connector().options()
-            && router.extensions() == other_router.extensions()
             && *backfill == other.backfill
             && *time_column == other.time_column
             && *has_walpost_layout == other.has_walpost_layout
@@ -169,7 +165,7 @@ impl Settings {
     pub(crate) fn time_zone(&self, table: &TableName) -> Option<&str> {
         let own = self.all_outboxes().iter().find(|outbox| outbox.table == *table);
         let outbox = own.or_else(|| self.pattern_of(table))?;
-        outbox.router.extensions().time_zone.as_ref().map(TimeZone::name)
+        outbox.router.mapping().time_zone.as_ref().map(TimeZone::name)
     }
 
     /// Returns each configured outbox with its pipeline.
@@ -220,7 +216,7 @@ impl Settings {
         let mut outboxes = self.outboxes.settings.to_vec();
         for table in tables {
             if let Some(pattern) = self.pattern_of(table).and_then(|pattern| self.outboxes.of(&pattern.table)) {
-                outboxes.extend(pattern.for_table(table));
+                outboxes.push(pattern.for_table(table));
             }
         }
         self.with_outboxes(outboxes)

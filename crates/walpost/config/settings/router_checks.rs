@@ -1,21 +1,21 @@
 //! Checks of `[outbox.router]` for values that the router accepts but that cannot work.
 
-use walpost_core::router::Options;
+use walpost_core::router::Mapping;
 use walpost_core::util::topic_name::{MAX_LENGTH, is_legal_character};
 
 /// Returns an error if the replacement's fixed text makes every topic name illegal.
 ///
 /// A value that does not match `route.topic.regex` becomes the topic name unchanged, so this check accepts any pattern
 /// that matches only some values.
-pub(super) fn illegal_topic(options: &Options) -> Option<String> {
-    let replacement = options.route_topic_replacement.trim();
+pub(super) fn illegal_topic(options: &Mapping) -> Option<String> {
+    let replacement = options.topic_replacement.trim();
     let fixed = fixed_text(replacement);
     let cause = match fixed.chars().find(|ch| !is_legal_character(*ch)) {
         Some(illegal) => format!("contains {illegal:?}; use only ASCII letters, digits, \".\", \"_\" and \"-\""),
         None if fixed.len() > MAX_LENGTH => format!("is longer than {MAX_LENGTH} characters; shorten it"),
         None => return None,
     };
-    let pattern = fancy_regex::Regex::new(&format!("^(?:{})$", options.route_topic_regex.trim())).ok()?;
+    let pattern = fancy_regex::Regex::new(&format!("^(?:{})$", options.route_regex.trim())).ok()?;
     let matches_all = ["a", "Order", "order.v1-x_Y"].iter().all(|value| pattern.is_match(value).unwrap_or(false));
     matches_all.then(|| format!("{replacement:?} cannot produce a legal Kafka topic name, because it {cause}"))
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use walpost_core::delivery::attempts::RetryLimits;
-use walpost_core::wal::session::options::Options;
 use walpost_core::wal::{feedback, session};
 
 use super::Settings;
@@ -19,17 +18,6 @@ const STATUS_UPDATES_PER_TIMEOUT: u32 = 4;
 impl Settings {
     pub(crate) fn retry_limits(&self) -> RetryLimits {
         self.retry_limits
-    }
-
-    /// Returns what the released settings of a session cannot hold.
-    pub(crate) fn session_options(&self) -> Options {
-        Options {
-            rate_limit: self.limits().rate(),
-            retry_limits: self.retry_limits,
-            isolates_keys: self.destination.is_some(),
-            follows_renames: true,
-            ..Options::default()
-        }
     }
 
     /// Returns the settings that the core session needs.
@@ -54,8 +42,13 @@ impl Settings {
             silence_timeout,
             drain_timeout: self.stop_timeout,
             stop_at: None,
-            grouping: self.transaction_limits(),
-            poison: self.dead_letter.policy.clone(),
+            transactions: self.transaction_limits(),
+            dlq_policy: self.dead_letter.policy.clone(),
+            rate_limit: self.limits().rate(),
+            retry_limits: self.retry_limits,
+            isolates_keys: self.destination.is_some(),
+            follows_renames: true,
+            ..session::Settings::default()
         }
     }
 

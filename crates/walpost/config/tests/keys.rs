@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use walpost_core::connect;
-use walpost_core::router::Options;
+use walpost_core::router::Mapping;
 use walpost_core::util::options::KnownOption;
 
 use super::*;
@@ -150,7 +150,7 @@ fn two_values<O>(option: &KnownOption<O>) -> [&'static str; 2] {
 
 #[test]
 fn every_router_option_changes_the_settings() {
-    for option in Options::known() {
+    for option in Mapping::known() {
         let [one, other] = two_values(option).map(|value| {
             let text = with("", &format!("[outbox.router]\n\"{}\" = '{value}'", option.name));
             parse_fake(&text).map(|loaded| loaded.settings)
@@ -198,7 +198,7 @@ fn every_key_is_documented() {
     let page = reference::render();
     for section in raw::manual() {
         assert!(page.contains(section.header));
-        for option in Options::known() {
+        for option in Mapping::known() {
             assert!(page.contains(&format!("| `{}` |", option.name)), "{} is not on the reference page", option.name);
         }
         for key in section.keys {

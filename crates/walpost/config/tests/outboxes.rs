@@ -138,7 +138,7 @@ fn plain_keys_are_other_spellings_of_router_options() {
     let parse = |keys: &str| {
         let file =
             format!("[source]\nurl = 'postgres://a@b/c'\n[sink]\ntype = 'stdout'\n[[outbox]]\ntable = 'a.b'\n{keys}");
-        let options = |loaded: Loaded| loaded.settings.outboxes()[0].router.options().clone();
+        let options = |loaded: Loaded| loaded.settings.outboxes()[0].router.mapping().clone();
         parse_fake(&file).map(options).map_err(|errors| format!("{errors:?}"))
     };
     for (plain, option) in [

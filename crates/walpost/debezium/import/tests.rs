@@ -11,7 +11,7 @@ use super::*;
 use crate::config::fake::Fake;
 use crate::config::finding::KeyFinding;
 use crate::config::{self};
-use crate::debezium::options::{CONNECTOR, PRODUCER, SERVER, Support, TRANSFORMS, WORKER};
+use walpost_import::options::{CONNECTOR, PRODUCER, SERVER, Support, TRANSFORMS, WORKER};
 
 macro_rules! samples {
     ($($name:literal),+ $(,)?) => { &[$(($name, include_str!(concat!("samples/", $name)))),+] };
@@ -195,7 +195,7 @@ fn tracing_options_set_the_trace_column() {
         let imported = import_json(&format!(r#", "topic.prefix": "shop"{options}"#));
         let loaded = crate::config::parse_any(&imported.toml, false, &environment()).unwrap();
         let router = &loaded.settings.outboxes().first().unwrap().router;
-        assert_eq!(router.extensions().trace_column.as_deref(), column);
+        assert_eq!(router.mapping().trace_column.as_deref(), column);
     }
 }
 

@@ -61,7 +61,7 @@ pub(crate) enum Marking {
 
 /// The indexes of one outbox that need a marker which walpost does not set.
 #[derive(Debug)]
-pub(crate) struct Problem<'a> {
+pub(crate) struct Obstacle<'a> {
     first: &'a UniqueIndex,
     /// The column that the first index needs.
     marker: &'a str,
@@ -91,11 +91,11 @@ pub(crate) async fn findings(
         let backfill = backfills.iter().find(|backfill| backfill.table == outbox.table);
         let usage = Usage {
             event_columns: outbox.router.required_columns(),
-            key_column: Some(&outbox.router.options().table_field_event_key),
+            key_column: Some(&outbox.router.mapping().key_column),
             marking: Marking::of(settings),
             backfill_condition: backfill.and_then(|backfill| backfill.selection.condition.as_deref()),
         };
-        if let Some(problem) = Problem::find(sql, &outbox.table, table, &usage).await? {
+        if let Some(problem) = Obstacle::find(sql, &outbox.table, table, &usage).await? {
             let subject = format!("outbox {}", outbox.table);
             let severity = if problem.is_guess { Severity::Warning } else { Severity::Error };
             findings.push(Finding::new(
@@ -138,7 +138,7 @@ impl Usage<'_> {
     }
 }
 
-impl<'a> Problem<'a> {
+impl<'a> Obstacle<'a> {
     pub(crate) async fn find(
         sql: &sql::Session,
         name: &TableName,

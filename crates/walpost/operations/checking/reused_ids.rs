@@ -32,7 +32,7 @@ pub(crate) async fn risks(sql: &sql::Session, settings: &Settings) -> Result<Vec
             "the event IDs come from the sequence {sequence}, so they can repeat after a failover, a restore or a \
              restart of the sequence"
         );
-        findings.push(match outbox.router.extensions().id_is_unique {
+        findings.push(match outbox.router.mapping().id_is_unique {
             true => Finding::warning(
                 codes::EVENT_IDS_MAY_REPEAT,
                 subject,
@@ -102,7 +102,7 @@ pub(crate) async fn separately_numbered<'a>(
     }
     let mut numbered: Vec<(&Outbox, String)> = Vec::new();
     for second in settings.outboxes().iter().take(MAX_COMPARED) {
-        let id = &second.router.options().table_field_event_id;
+        let id = &second.router.mapping().id_column;
         let Some(sequence) = sequences::of_column(sql, &second.table, id).await? else { continue };
         let is_rival = |(first, other): &&(&Outbox, String)| *other != sequence && may_share_topics(first, second);
         if let Some((first, _)) = numbered.iter().find(is_rival) {
@@ -114,11 +114,11 @@ pub(crate) async fn separately_numbered<'a>(
 }
 
 fn may_share_topics(first: &Outbox, second: &Outbox) -> bool {
-    let topic = &first.router.options().route_topic_replacement;
-    let differs_by_schema = uses_schema(first.router.options()) && first.table.schema != second.table.schema;
+    let topic = &first.router.mapping().topic_replacement;
+    let differs_by_schema = uses_schema(first.router.mapping()) && first.table.schema != second.table.schema;
     let has_fixed_topic = |outbox: &Outbox| outbox.router.only_topic().is_some();
-    let is_same_template = *topic == second.router.options().route_topic_replacement;
-    let maps_routes = [first, second].iter().any(|outbox| !outbox.router.extensions().route_mapping.is_empty());
+    let is_same_template = *topic == second.router.mapping().topic_replacement;
+    let maps_routes = [first, second].iter().any(|outbox| !outbox.router.mapping().route_mapping.is_empty());
     (is_same_template && !differs_by_schema) || has_fixed_topic(first) != has_fixed_topic(second) || maps_routes
 }
 
@@ -151,7 +151,7 @@ async fn id_sequences<'a>(
 ) -> Result<Vec<(&'a Outbox, String)>, PostgresError> {
     let mut found = Vec::new();
     for outbox in settings.outboxes().iter() {
-        let id = &outbox.router.options().table_field_event_id;
+        let id = &outbox.router.mapping().id_column;
         if found.len() < MAX_FINDINGS
             && let Some(sequence) = sequences::of_column(sql, &outbox.table, id).await?
         {

@@ -10,7 +10,6 @@
 pub(crate) mod local_time;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::pgoutput::{Column, Relation};
 use walpost_core::router::outbox::Outbox;
@@ -28,7 +27,7 @@ use crate::operations::rows::tables::is_published;
 ///
 /// # Errors
 /// Fails if the catalog cannot be read.
-pub async fn of_outboxes(
+pub(crate) async fn of_outboxes(
     sql: &sql::Session,
     settings: &Settings,
     publications: &[Publication],
@@ -45,7 +44,7 @@ pub async fn of_outboxes(
 ///
 /// # Errors
 /// Fails if the catalog cannot be read.
-pub async fn of_references(
+pub(crate) async fn of_references(
     sql: &sql::Session,
     settings: &Settings,
     publications: &[Publication],
@@ -58,13 +57,6 @@ pub async fn of_references(
         }
     }
     Ok(None)
-}
-
-/// Returns the mismatches that would make every row of an outbox fail: required columns that are not published or have
-/// an unsupported type.
-#[must_use]
-pub fn of_outbox(outbox: &Outbox, table: &Table, publications: &[Publication]) -> Vec<TextFinding> {
-    walpost_core::problem::finding::released(mismatches(outbox, table, publications))
 }
 
 /// Like [`of_outbox`], with typed findings.

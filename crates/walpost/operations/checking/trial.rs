@@ -118,7 +118,7 @@ impl TableTrial<'_> {
     /// Hibernate stores a `@Lob` outside the table, where neither the WAL nor a poller reads it.
     fn large_object(&self) -> Option<Finding> {
         let description = &self.shape.description;
-        let column = description.column(&self.outbox.router.options().table_field_event_payload)?;
+        let column = description.column(&self.outbox.router.mapping().payload_column)?;
         let message = format!(
             "column \"{}\" has the type oid, so each record would hold the number of a large object instead of its \
              content",
@@ -135,7 +135,7 @@ impl TableTrial<'_> {
         sql: &sql::Session,
         sample: &Sample<'_>,
     ) -> Result<Option<Finding>, PostgresError> {
-        let name = &self.outbox.router.options().table_field_event_payload;
+        let name = &self.outbox.router.mapping().payload_column;
         let numbers: Vec<u32> = sample.values(name).filter_map(|value| value.parse().ok()).collect();
         if self.large_object().is_some() || !has_large_object(sql, &numbers).await? {
             return Ok(None);
@@ -152,10 +152,10 @@ impl TableTrial<'_> {
     fn repeated_id(&self, sample: &Sample<'_>) -> Option<Finding> {
         let router = &self.outbox.router;
         let mut seen = BTreeSet::new();
-        let are_unique = sample.values(&router.options().table_field_event_id).all(|id| seen.insert(id));
+        let are_unique = sample.values(&router.mapping().id_column).all(|id| seen.insert(id));
         let message = "several rows have the same event ID";
         let remedy = "remove id_is_unique, or the destination discards such events";
-        (router.extensions().id_is_unique && !are_unique)
+        (router.mapping().id_is_unique && !are_unique)
             .then(|| Finding::warning(codes::EVENT_IDS_MAY_REPEAT, &self.subject, message, remedy))
     }
 
@@ -268,7 +268,7 @@ impl TableTrial<'_> {
     /// Notes rows without a key among rows that have one. [`Self::unmatched_fields`] covers a key from a JSON field.
     fn without_key(&self, sample: &Sample<'_>, count: usize) -> Option<Finding> {
         let router = &self.outbox.router;
-        let Source::Column(column) = router.source(&router.options().table_field_event_key) else { return None };
+        let Source::Column(column) = router.source(&router.mapping().key_column) else { return None };
         let message = format!("{count} of {} have no key in column {column:?}, and so no order", sample.description);
         let hint = "fill that column, unless the order of those events does not matter";
         (count > 0).then(|| Finding::note(codes::ROWS_WITHOUT_KEY, &self.subject, message, hint))
@@ -283,7 +283,7 @@ impl TableTrial<'_> {
 
     /// Warns about records whose timestamps are in the future, as they are if the application writes its local time.
     fn dated_ahead(&self, sample: &Sample<'_>, timestamps_ms: &[i64]) -> Option<Finding> {
-        let column = self.outbox.router.options().table_field_event_timestamp.as_deref()?;
+        let column = self.outbox.router.mapping().timestamp_column.as_deref()?;
         let now_ms = wall_clock().unix_millis();
         let leads = timestamps_ms.iter().map(|timestamp| timestamp.saturating_sub(now_ms));
         let ahead: Vec<i64> = leads.filter(|lead| *lead > MAX_LEAD_MS).collect();
@@ -342,12 +342,12 @@ impl TableTrial<'_> {
         let router = &self.outbox.router;
         let rows = &sample.description;
         let mut findings = Vec::new();
-        for field in &router.extensions().json_fields {
+        for field in &router.mapping().json_fields {
             let name = &field.name;
             let missing = sample.rows.len() - sample.count_values(Source::Json(field));
             let message = if missing == sample.rows.len() {
                 format!("none of {rows} has the field {name:?}")
-            } else if missing > 0 && *name == router.options().table_field_event_key {
+            } else if missing > 0 && *name == router.mapping().key_column {
                 format!("{missing} of {rows} lack the key {name:?}, and so have no order")
             } else {
                 continue;
@@ -386,9 +386,9 @@ impl TableTrial<'_> {
 pub(crate) fn constant_headers(settings: &Settings) -> Vec<Finding> {
     let mut findings = Vec::new();
     for outbox in settings.all_outboxes().iter() {
-        let extensions = outbox.router.extensions();
-        let constants = extensions.constant_headers.iter().map(|(name, value)| (name, value.as_str()));
-        for (name, value) in constants.chain(extensions.shape.headers.iter().map(|(name, _)| (name, "1"))) {
+        let mapping = outbox.router.mapping();
+        let constants = mapping.constant_headers.iter().map(|(name, value)| (name, value.as_str()));
+        for (name, value) in constants.chain(mapping.shape.headers.iter().map(|(name, _)| (name, "1"))) {
             if let Err(error) = super::sink_check::validate_header(settings, name, value) {
                 let subject = format!("outbox {}, header {name}", outbox.table);
                 findings.push(

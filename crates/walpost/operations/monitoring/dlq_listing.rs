@@ -58,13 +58,13 @@ async fn query(settings: &Settings) -> Result<Listing, SetupError> {
         let rows = polled.open(&sql, None).await?.blocking(&sql, &filter).await?;
         return Ok(Listing { rows: rows.into_iter().map(from_outbox).collect(), error: None });
     }
-    let admin = AnyDlqAdmin::open(settings).await.map_err(SetupError::Letters)?;
-    let mut rows = admin.list(&filter, -1).await.map_err(SetupError::Letters)?;
+    let admin = AnyDlqAdmin::open(settings).await.map_err(SetupError::Dlq)?;
+    let mut rows = admin.list(&filter, -1).await.map_err(SetupError::Dlq)?;
     // Many deferred rows must not hide a failed one.
     if rows.iter().any(|entry| reason_of(entry) == Reason::Deferred) {
         let after = rows.last().map_or(-1, |entry| entry.id);
         let rejected = Filter { causes: vec![CauseKind::Row], ..filter };
-        rows.extend(admin.list(&rejected, after).await.map_err(SetupError::Letters)?);
+        rows.extend(admin.list(&rejected, after).await.map_err(SetupError::Dlq)?);
     }
     let error = admin.warnings().first().map(|warning| shortened(warning));
     Ok(Listing { rows: rows.into_iter().map(from_store).collect(), error })

@@ -20,11 +20,11 @@ const PROBLEMS: &str = "problems_1";
 pub(crate) struct Record {
     /// The process that streams to the instance. The record counts only while that holds the slot.
     pub(crate) walsender: u32,
-    pub(crate) problems: Vec<Problem>,
+    pub(crate) problems: Vec<StoredProblem>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Problem {
+pub(crate) struct StoredProblem {
     pub(crate) code: String,
     /// The code of its innermost cause.
     pub(crate) cause: Option<String>,
@@ -48,7 +48,7 @@ pub(crate) async fn findings(
     Ok(current.problems.iter().map(|problem| problem.finding(wall_clock())).collect())
 }
 
-impl Problem {
+impl StoredProblem {
     fn finding(&self, now: Timestamp) -> Finding {
         let known = |name: &str| codes::find(name).map(|entry| entry.code);
         let code = known(&self.code).unwrap_or(codes::RELAY_REPORTS);

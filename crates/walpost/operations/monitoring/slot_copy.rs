@@ -2,7 +2,7 @@
 
 use walpost_core::codes;
 use walpost_core::position::Checkpoint;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::router::Input;
 use walpost_core::wal::recovery::Recovery;
 
@@ -46,7 +46,7 @@ pub(crate) async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result
     let lacks_checkpoint = matches!(state, StartState::SlotOnly { .. });
     if lacks_checkpoint && settings.checkpoint().is_beside_the_slot() {
         let place = factory::store(settings).place();
-        let refusal = Diagnostic::new(codes::PRUNE_UNPROVEN, "cannot prove that any row was published")
+        let refusal = Problem::new(codes::PRUNE_UNPROVEN, "cannot prove that any row was published")
             .cause(format!("there is no checkpoint in {place}, so a recreated or advanced slot would go unnoticed"))
             .hint("run this command where it can read the relay's checkpoint, or start the relay first");
         return Err(CommandError::because(Exit::SourceRefused, refusal).into());
@@ -54,7 +54,7 @@ pub(crate) async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result
     if settings.checkpoint().is_beside_the_slot()
         && !origin::is_own(sql, settings, &server, checkpoint.as_ref()).await?
     {
-        let refusal = Diagnostic::new(codes::PRUNE_UNPROVEN, "cannot prove that any row was published")
+        let refusal = Problem::new(codes::PRUNE_UNPROVEN, "cannot prove that any row was published")
             .cause("the relay's progress was copied from another server")
             .hint("start the relay, which then proves the rows that follow");
         return Err(CommandError::because(Exit::SourceRefused, refusal).into());
@@ -117,7 +117,7 @@ pub(crate) async fn start_state(
 pub(crate) async fn record_gaps_before_reading(sql: &sql::Session, configured: &Settings) -> Result<(), SetupError> {
     if !configured.is_polling() && inspect::may_write(sql, "publisher").await? == Some(false) {
         let what = "the role cannot read and write walpost.publisher, so this command neither sees nor closes a gap";
-        output::warning(&Diagnostic::new(codes::SUPPORT_TABLE_MISSING, what).hint("for that, use the relay's role"));
+        output::warning(&Problem::new(codes::SUPPORT_TABLE_MISSING, what).hint("for that, use the relay's role"));
     }
     if !configured.is_polling() && !open_gaps(sql, configured).await?.is_empty() {
         // On another server, the stored entries would show a change that never happened.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::blockers::{LockHolder, lock_holders};
 use walpost_postgres::admin::inspect::describe_processes;
@@ -64,7 +64,7 @@ fn locked(table: &TableName, holders: &[LockHolder]) -> SetupError {
         let pids: Vec<i32> = holders.iter().map(|holder| holder.pid).collect();
         cause += &format!(", such as {}", describe_processes(&pids));
     }
-    let failure = Diagnostic::new(codes::WAITING_FOR_LOCK, format!("cannot finish pruning {table}"))
+    let failure = Problem::new(codes::WAITING_FOR_LOCK, format!("cannot finish pruning {table}"))
         .cause(cause)
         .hint("end that transaction, or let it finish; the next prune then removes the remaining rows");
     CommandError::because(Exit::Unreachable, failure).into()

@@ -2,7 +2,7 @@
 
 use tokio::time::sleep;
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
@@ -39,7 +39,7 @@ impl PolledTarget {
         super::require_delete(&sql, polled.settings, polled.outbox).await?;
         super::other_readers::in_poll_mode(&sql, &polled.outbox.table).await?;
         if let Some(other) = cascade_to_events(&sql, &table).await? {
-            let refusal = Diagnostic::new(codes::PRUNE_CASCADE, format!("cannot prune {}", polled.outbox.table))
+            let refusal = Problem::new(codes::PRUNE_CASCADE, format!("cannot prune {}", polled.outbox.table))
                 .cause(format!("ON DELETE CASCADE would also delete rows of {other}, which may be unpublished"))
                 .hint("drop that foreign key, or make it ON DELETE SET NULL");
             return Err(CommandError::because(Exit::SourceRefused, refusal).into());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use walpost_core::codes;
 use walpost_core::continuity::{Occasion, OpenGap};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -45,8 +45,8 @@ pub(super) async fn ensure_removable(
 
 fn refusal(table: &TableName, cause: &str, hint: Hint) -> SetupError {
     let what = format!("cannot remove the unproven rows of {table}");
-    let diagnostic = Diagnostic::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(hint);
-    CommandError::because(Exit::SourceRefused, diagnostic).into()
+    let problem = Problem::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(hint);
+    CommandError::because(Exit::SourceRefused, problem).into()
 }
 
 /// Returns how to verify, send and remove a table's unproven rows. The steps that lose nothing come first.

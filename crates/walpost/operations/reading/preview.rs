@@ -41,7 +41,7 @@ pub(crate) async fn route(
     let started_at = Instant::now();
     let malformed = |error: ParseError| PostgresError::Protocol { phase: Phase::Query, reason: error.to_string() };
     let routed = loop {
-        let pending = match without_streaks(|| preview.try_apply(message)).map_err(malformed)? {
+        let pending = match without_streaks(|| preview.apply(message)).map_err(malformed)? {
             None | Some(Err(RouteError::Filtered)) => break None,
             Some(Ok(mut record)) => {
                 // A resent event needs a new deduplication ID.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 use walpost_core::router::filter::Filter;
 use walpost_core::router::outbox::{Outbox, Outboxes};
@@ -83,11 +83,11 @@ impl Selection {
     }
 
     fn with_filters(&self, outbox: &Outbox) -> Outbox {
-        let key = &outbox.router.options().table_field_event_key;
-        let event_type = &outbox.router.extensions().type_column;
+        let key = &outbox.router.mapping().key_column;
+        let event_type = &outbox.router.mapping().type_column;
         let mut narrowed = outbox.clone();
         for (name, values) in
-            [(&outbox.router.options().table_field_event_id, &self.ids), (key, &self.keys), (event_type, &self.types)]
+            [(&outbox.router.mapping().id_column, &self.ids), (key, &self.keys), (event_type, &self.types)]
         {
             if !values.is_empty() {
                 narrowed.router.add_filter(Filter { name: name.clone(), values: values.clone(), includes: true });
@@ -96,15 +96,15 @@ impl Selection {
         narrowed
     }
 
-    async fn obstacle(&self, sql: &sql::Session, outbox: &Outbox) -> Result<Option<Diagnostic>, SetupError> {
-        let extensions = outbox.router.extensions();
+    async fn obstacle(&self, sql: &sql::Session, outbox: &Outbox) -> Result<Option<Problem>, SetupError> {
+        let mapping = outbox.router.mapping();
         let obstacle = |option: &str| {
-            Diagnostic::new(codes::SELECTION_INVALID, format!("{option} matches no event of {}", outbox.table))
+            Problem::new(codes::SELECTION_INVALID, format!("{option} matches no event of {}", outbox.table))
         };
-        if extensions.is_keyless && !self.keys.is_empty() {
+        if mapping.is_keyless && !self.keys.is_empty() {
             return Ok(Some(obstacle("--key").cause("that outbox has has_key = false")));
         }
-        let column = outbox.router.source(&extensions.type_column).column();
+        let column = outbox.router.source(&mapping.type_column).column();
         let Some(column) = column.filter(|_| !self.types.is_empty()) else { return Ok(None) };
         let shape = table_shape(sql, &outbox.table).await?;
         let is_missing = shape.is_some_and(|shape| shape.description.column(column).is_none());
@@ -125,7 +125,7 @@ pub(crate) async fn prepare(sql: &sql::Session, settings: &Settings) -> Result<V
 pub(crate) fn query(outbox: &Outbox, readable: &Readable) -> RowQuery {
     let mut used = outbox.router.required_columns();
     used.extend(outbox.router.optional_columns());
-    used.push(&outbox.router.extensions().type_column);
+    used.push(&outbox.router.mapping().type_column);
     let mut table = readable.table.clone();
     table.columns.retain(|column| used.contains(&column.name.as_str()));
     RowQuery::new(table, tables::id_path(outbox), readable.zone.clone())
@@ -144,14 +144,14 @@ pub(crate) async fn note_scans(sql: &sql::Session, unindexed: &[(&TableName, &st
         let what = format!("this command must scan all rows of {}", tables::summary(&names).unwrap_or_default());
         let cause = format!("no index starts with the column {path:?}");
         let hint = "if you often select by that column, create such an index concurrently";
-        let note = Diagnostic::new(codes::EXPLAIN_SCANS, what).cause(cause).hint(hint);
-        output::error_problem(&output::Problem::new("note", note));
+        let note = Problem::new(codes::EXPLAIN_SCANS, what).cause(cause).hint(hint);
+        output::error_problem(&output::ProblemLines::new("note", note));
     }
     Ok(!large.is_empty())
 }
 
 /// Returns the end of a message that no row was found.
 pub(crate) fn filter_note(settings: &Settings) -> &'static str {
-    let has_filters = settings.outboxes().iter().any(|outbox| !outbox.router.extensions().filters.is_empty());
+    let has_filters = settings.outboxes().iter().any(|outbox| !outbox.router.mapping().filters.is_empty());
     if has_filters { "; the filters of the configuration apply too" } else { "" }
 }

@@ -7,7 +7,7 @@ use walpost_core::router::outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::preflight::Coverage;
+use walpost_postgres::admin::checks::Coverage;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::outbox_records::OutboxRecords;
 

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use walpost_core::codes;
-use walpost_core::diagnostics::text_finding::TextFinding;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
 use walpost_core::dlq::{DeadLetter, OnBadRow};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::pgoutput::Message;
+use walpost_core::router::OrderScope;
 use walpost_core::router::outbox::{self, Outbox};
 
 use walpost_core::table::TableName;
@@ -25,32 +25,24 @@ use crate::operations::rows::dead_letters::open_whole;
 
 /// An error from the search for orphaned dead letters.
 #[derive(Debug)]
-pub enum LookupError {
+pub(crate) enum LookupError {
     /// The database query failed.
     Postgres(PostgresError),
     /// The DLQ store could not be read.
-    Letters(dlq::Error),
+    Dlq(dlq::Error),
 }
 
 /// Fails if any orphaned dead letters are open.
 pub(crate) async fn ensure_none(sql: &sql::Session, settings: &Settings) -> Result<(), CommandError> {
-    match letters(sql, settings).await {
+    match orphans(sql, settings).await {
         Ok(None) => Ok(()),
-        Ok(Some(finding)) => Err(CommandError::with_message(Exit::CheckpointRefused, finding.to_string())),
+        Ok(Some(finding)) => Err(CommandError::of_findings(Exit::CheckpointRefused, vec![finding])),
         Err(LookupError::Postgres(error)) => Err(error.into()),
-        Err(LookupError::Letters(error)) => Err(error.into()),
+        Err(LookupError::Dlq(error)) => Err(error.into()),
     }
 }
 
 /// Returns an error finding if any orphaned dead letters are open.
-///
-/// # Errors
-/// Fails if the checkpoints or the dead letters cannot be read.
-pub async fn letters(sql: &sql::Session, settings: &Settings) -> Result<Option<TextFinding>, LookupError> {
-    Ok(orphans(sql, settings).await?.map(Into::into))
-}
-
-/// Like [`letters`], with a typed finding.
 pub(crate) async fn orphans(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, LookupError> {
     match in_previous_store(sql, settings).await? {
         None => under_previous_name(sql, settings).await,
@@ -77,13 +69,14 @@ pub(crate) async fn unparked_keys(settings: &Settings, tables: &[TableName]) -> 
         }
         if let (Some(outbox), Some(topic), Some(route)) = (outbox, &entry.topic, &entry.route)
             && entry.cause == CauseKind::Parked.word()
-            && !outbox.router.parks_together(topic, route)
+            && outbox.router.order_scope() != OrderScope::Key
+            && outbox.router.parked_topic(Some(route.as_bytes())).is_some_and(|own| *own != **topic)
         {
             changes.insert((name.clone(), Change::Routes));
         }
         if let (Some(Outbox { router, .. }), Some(key), Some(route)) = (outbox, &entry.key, &entry.route)
             && parks_keys
-            && !router.extensions().route_mapping.is_empty()
+            && !router.mapping().route_mapping.is_empty()
         {
             let routes = routes_of_keys.entry((name.clone(), key.clone())).or_default();
             let is_merged = |other: &String| router.keeps_order(Some(route.as_bytes()), Some(other.as_bytes()));
@@ -100,13 +93,8 @@ pub(crate) async fn unparked_keys(settings: &Settings, tables: &[TableName]) -> 
     for (name, id) in oldest {
         if let Some(outbox) = outbox::of_table(settings.all_outboxes(), &name)
             && let Some((_, entry)) = admin.show(id).await?
-            && outbox
-                .router
-                .extensions()
-                .json_fields
-                .iter()
-                .all(|field| field.name != outbox.router.options().table_field_event_key)
-            && has_key_of_other_column(&entry, &outbox.router.options().table_field_event_key)
+            && outbox.router.mapping().json_fields.iter().all(|field| field.name != outbox.router.mapping().key_column)
+            && has_key_of_other_column(&entry, &outbox.router.mapping().key_column)
         {
             changes.insert((name, Change::KeyColumn));
         }
@@ -179,11 +167,11 @@ async fn in_previous_store(sql: &sql::Session, settings: &Settings) -> Result<Op
     };
     let mut finding = None;
     if !dead_letter.is_used_table() {
-        let open = orphaned::open_letters(sql, name).await.map_err(LookupError::Postgres)?;
+        let open = orphaned::open_dead_letters(sql, name).await.map_err(LookupError::Postgres)?;
         finding = orphaned_in(open, "walpost.dead_letter");
     }
     if finding.is_none() && !dead_letter.is_used() {
-        let open = dlq::open_of(settings, name).await.map_err(LookupError::Letters)?;
+        let open = dlq::open_of(settings, name).await.map_err(LookupError::Dlq)?;
         finding = orphaned_in(open, &format!("topic \"{}\"", dead_letter.topic()));
     }
     Ok(finding)
@@ -200,8 +188,8 @@ async fn under_previous_name(sql: &sql::Session, settings: &Settings) -> Result<
     let names = orphaned::names(sql, settings.name(), settings.slot()).await.map_err(LookupError::Postgres)?;
     for name in names {
         let open = match dead_letter.store() {
-            DlqStoreKind::Postgres => orphaned::open_letters(sql, &name).await.map_err(LookupError::Postgres)?,
-            DlqStoreKind::Kafka(_) => dlq::open_of(settings, &name).await.map_err(LookupError::Letters)?,
+            DlqStoreKind::Postgres => orphaned::open_dead_letters(sql, &name).await.map_err(LookupError::Postgres)?,
+            DlqStoreKind::Kafka(_) => dlq::open_of(settings, &name).await.map_err(LookupError::Dlq)?,
         };
         if open > 0 {
             return Ok(Some(finding(settings, &name, open)));

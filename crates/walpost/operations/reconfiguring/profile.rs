@@ -132,8 +132,8 @@ impl Filter {
 
 /// Describes how an outbox chooses its topics. Earlier releases have the same text for a file that they accept.
 fn topics_of(outbox: &Outbox) -> String {
-    let mapping = &outbox.router.extensions().route_mapping;
-    let template = &outbox.router.options().route_topic_replacement;
+    let mapping = &outbox.router.mapping().route_mapping;
+    let template = &outbox.router.mapping().topic_replacement;
     if mapping.is_empty() {
         return template.clone();
     }
@@ -142,7 +142,7 @@ fn topics_of(outbox: &Outbox) -> String {
 
 fn filters_of(outbox: &Outbox) -> Vec<Filter> {
     let mut filters = Vec::new();
-    for filter in &outbox.router.extensions().filters {
+    for filter in &outbox.router.mapping().filters {
         filters.push(Filter { name: filter.name.clone(), includes: filter.includes, values: filter.values.clone() });
     }
     filters

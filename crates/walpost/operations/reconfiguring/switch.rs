@@ -175,7 +175,7 @@ async fn left_by_wal_mode(
     if let Some(access) = repair::outbox(sql, name).await?
         && other_relays::open_event_ids(sql, name, access.id).await?.is_some_and(|ids| !ids.is_empty())
         && let count @ 1.. =
-            orphaned::open_letters(sql, previous.map_or(settings.name(), |previous| &previous.relay)).await?
+            orphaned::open_dead_letters(sql, previous.map_or(settings.name(), |previous| &previous.relay)).await?
     {
         left.push(format!("open dead letters in walpost.dead_letter ({count})"));
     }

@@ -188,7 +188,7 @@ async fn ensure_discards_are_known(sql: &sql::Session, settings: &Settings) -> R
 fn business_time_note(settings: &Settings, compared: &Table) -> Option<String> {
     let table = &compared.query.table;
     let outbox = settings.outboxes().iter().find(|outbox| outbox.table == table.name)?;
-    let column = outbox.router.options().table_field_event_timestamp.as_ref()?;
+    let column = outbox.router.mapping().timestamp_column.as_ref()?;
     if settings.time_column(&table.name).is_some() || table.time != Time::Column(column.clone()) {
         return None;
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use walpost_core::codes;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
 use walpost_core::dlq::deferral;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::{Name, Reason};
 use walpost_core::table::TableName;
@@ -122,7 +122,7 @@ pub(crate) async fn open_whole(settings: &Settings) -> Result<Option<AnyDlqAdmin
     if admin.unreadable().is_empty() && admin.warnings().is_empty() {
         return Ok(Some(admin));
     }
-    let failure = Diagnostic::new(codes::DLQ_ENTRY_UNREADABLE, "cannot determine which rows are dead letters")
+    let failure = Problem::new(codes::DLQ_ENTRY_UNREADABLE, "cannot determine which rows are dead letters")
         .cause("part of the DLQ is unreadable")
         .hint(Hint::new("for details, run: ").walpost("dlq list"));
     Err(CommandError::because(Exit::CheckpointRefused, failure))

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::dlq::admin::{Filter, State};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::router::outbox::Outbox;
@@ -104,7 +104,7 @@ pub(crate) async fn record_drops_in_table(sql: &sql::Session, settings: &Setting
         Ok::<_, SetupError>(())
     };
     if let Err(error) = record.await {
-        let warning = Diagnostic::new(codes::REPLAY_DROPS_UNKNOWN, "cannot record the drops of an earlier release");
+        let warning = Problem::new(codes::REPLAY_DROPS_UNKNOWN, "cannot record the drops of an earlier release");
         let warning = warning.cause(CommandError::from(error).to_string());
         raise!(Finding::of(Severity::Warning, "walpost.dropped", warning), Lifetime::HOUR);
     }

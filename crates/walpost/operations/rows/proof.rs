@@ -4,7 +4,7 @@
 
 use walpost_core::codes;
 use walpost_core::continuity::{OutboxFacts, Records, Setup};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::{Hint, role_argument};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -64,7 +64,7 @@ impl<'a> Prover<'a> {
 
 pub(crate) fn unproven(table: &TableName, cause: &str, remedy: impl Into<Hint>) -> SetupError {
     let what = format!("cannot prove that the rows of {table} were published");
-    CommandError::because(Exit::SourceRefused, Diagnostic::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(remedy))
+    CommandError::because(Exit::SourceRefused, Problem::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(remedy))
         .into()
 }
 
@@ -117,7 +117,7 @@ pub(crate) async fn facts_of(
     let sink = settings.sink_type();
     for (facts, outbox) in all.iter_mut().zip(outboxes) {
         // Dead letters name their rows by the ID column.
-        let id = outbox.router.source(&outbox.router.options().table_field_event_id);
+        let id = outbox.router.source(&outbox.router.mapping().id_column);
         let relay = format!("{} {sink} {id}", settings.slot());
         facts.setup = Setup { relay, filter: tables::configured_filter(outbox) };
         facts.scope = format!("{sink} {id} {}", tables::row_filter(outbox, publications).unwrap_or_default());

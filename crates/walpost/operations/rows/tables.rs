@@ -164,7 +164,7 @@ pub(crate) fn time_column<'a>(
             outbox.table
         )),
         None => {
-            let routed = outbox.router.options().table_field_event_timestamp.as_deref();
+            let routed = outbox.router.mapping().timestamp_column.as_deref();
             Ok(routed.filter(is_time).or_else(|| usual_time_column(shape)))
         }
     }
@@ -187,12 +187,12 @@ pub(crate) fn zone_of(settings: &Settings, table: &Table, shape: &inspect::Table
 
 /// Returns the column, or the path into one, that holds an outbox's event ID.
 pub(crate) fn id_path(outbox: &Outbox) -> String {
-    column_path(&outbox.router, &outbox.router.options().table_field_event_id)
+    column_path(&outbox.router, &outbox.router.mapping().id_column)
 }
 
 /// Returns the column, or the path into one, that holds an outbox's key, if the table has it.
 pub(crate) fn key_path(outbox: &Outbox, shape: &inspect::Table) -> Option<String> {
-    let name = &outbox.router.options().table_field_event_key;
+    let name = &outbox.router.mapping().key_column;
     shape.description.column(outbox.router.source(name).column()?).map(|_| column_path(&outbox.router, name))
 }
 
@@ -283,7 +283,7 @@ pub(crate) fn row_filter(outbox: &Outbox, publications: &[Publication]) -> Optio
 
 /// Returns the condition that a row passes the outbox's own filters, if it has any.
 pub(crate) fn configured_filter(outbox: &Outbox) -> Option<String> {
-    let filters = outbox.router.extensions().filters.iter();
+    let filters = outbox.router.mapping().filters.iter();
     let conditions: Vec<String> = filters.map(|filter| filter_condition(&outbox.router, filter)).collect();
     (!conditions.is_empty()).then(|| conditions.join(" AND "))
 }

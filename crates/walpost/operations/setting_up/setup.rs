@@ -439,7 +439,7 @@ impl Preparation {
         let is_new_slot = self.plan.creates_slot();
         destination::set_up(&self.sql, settings, is_new_slot).await?;
         if self.plan.enables_failover() {
-            failover::carry_over(settings.connection(), self.sql.endpoint(), settings.slot()).await?;
+            failover::enable(settings.connection(), self.sql.endpoint(), settings.slot()).await?;
         }
         self.create_checkpoint_topic().await?;
         let Lineage::Known(server) = Lineage::read(&self.sql, settings, self.facts.checkpoint.as_ref()).await? else {
@@ -571,7 +571,7 @@ impl SetupError {
         match self {
             Self::Postgres(error) => error.class().is_retried(),
             Self::Checkpoint(error) => error.is_retried(),
-            Self::Letters(error) => error.exit() == Exit::Unreachable,
+            Self::Dlq(error) => error.exit() == Exit::Unreachable,
             Self::Refused(error) => error.exit == Exit::Unreachable,
         }
     }

@@ -159,6 +159,6 @@ fn enqueue_functions(settings: &Settings, extras: &Extras) -> Vec<WantedEnqueue>
 /// Returns the outboxes that can have a function: the first one, and the others that name theirs.
 pub(crate) fn with_enqueue(settings: &Settings) -> Vec<&Outbox> {
     let Some((first, others)) = settings.outboxes().split_first() else { return Vec::new() };
-    let named = others.iter().filter(|outbox| outbox.router.extensions().enqueue_function.is_some());
+    let named = others.iter().filter(|outbox| outbox.router.mapping().enqueue_function.is_some());
     [first].into_iter().chain(named).collect()
 }

@@ -85,7 +85,7 @@ pub(super) enum Failed {
 /// A request from the session.
 #[derive(Debug)]
 pub(super) enum Request {
-    SetAside(Ticket, Box<DeadLetter>),
+    DeadLetter(Ticket, Box<DeadLetter>),
     Conclude(DeadLetterId, Conclusion),
     /// With keys, it is enough to find that those are no longer parked.
     TakeInventory(Option<Vec<ParkingKey>>),
@@ -94,7 +94,7 @@ pub(super) enum Request {
 /// One call to the store.
 #[derive(Debug)]
 enum Call {
-    SetAside(Vec<Ticket>, Vec<DeadLetter>),
+    DeadLetter(Vec<Ticket>, Vec<DeadLetter>),
     Conclude(Vec<(DeadLetterId, Conclusion)>),
     TakeInventory(Option<Vec<ParkingKey>>),
     Poll(bool),
@@ -104,7 +104,7 @@ enum Call {
 #[derive(Debug)]
 pub(super) enum Response {
     /// These rows are stored durably. Each flag says whether the entry is new.
-    SetAside(Vec<(Ticket, bool)>),
+    DeadLetter(Vec<(Ticket, bool)>),
     Concluded(Vec<DeadLetterId>),
     Inventory(Inventory),
     Unparked(Vec<ParkingKey>),
@@ -227,17 +227,17 @@ impl DlqWriter {
     /// Takes the first request and batches it with the requests of the same kind that directly follow it.
     fn next_call(&mut self) -> Option<Call> {
         Some(match self.requests.pop_front()? {
-            Request::SetAside(ticket, entry) => {
+            Request::DeadLetter(ticket, entry) => {
                 let mut tickets = vec![ticket];
                 let mut entries = vec![*entry];
                 while entries.len() < BATCH
-                    && let Some(Request::SetAside(..)) = self.requests.front()
-                    && let Some(Request::SetAside(ticket, entry)) = self.requests.pop_front()
+                    && let Some(Request::DeadLetter(..)) = self.requests.front()
+                    && let Some(Request::DeadLetter(ticket, entry)) = self.requests.pop_front()
                 {
                     tickets.push(ticket);
                     entries.push(*entry);
                 }
-                Call::SetAside(tickets, entries)
+                Call::DeadLetter(tickets, entries)
             }
             Request::Conclude(id, conclusion) => {
                 let mut conclusions = vec![(id, conclusion)];
@@ -268,7 +268,7 @@ impl DlqWriter {
                 // A probe may have succeeded after the last poll.
                 self.poll_at = Instant::now();
             }
-            Ok(Response::SetAside(_)) => {
+            Ok(Response::DeadLetter(_)) => {
                 if self.ended_at.is_some_and(|ended_at| ended_at.elapsed() < self.poll_interval) {
                     self.poll_at = Instant::now();
                 }
@@ -312,9 +312,9 @@ async fn tidy_while_idle<L: DeadLetters>(store: &mut L, incoming: &mut mpsc::Rec
 
 async fn perform<L: DeadLetters>(store: &mut L, call: Call) -> Result<Response, L::Error> {
     Ok(match call {
-        Call::SetAside(tickets, entries) => {
-            let new = store.set_aside(&entries).await?;
-            Response::SetAside(tickets.into_iter().zip(new).collect())
+        Call::DeadLetter(tickets, entries) => {
+            let new = store.write(&entries).await?;
+            Response::DeadLetter(tickets.into_iter().zip(new).collect())
         }
         Call::Conclude(conclusions) => {
             store.conclude(&conclusions).await?;

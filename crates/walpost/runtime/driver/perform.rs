@@ -14,7 +14,7 @@ use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::protocol::frame::StatusUpdate;
 use walpost_core::table::name_lookup::Rename;
 use walpost_core::time::Moment;
-use walpost_core::wal::session::{Action, options};
+use walpost_core::wal::session::Action;
 
 use super::Driver;
 use super::dlq_writer::Request;
@@ -31,26 +31,11 @@ impl<S: Source> Driver<'_, S> {
             {
                 self.session.receive(&frame, now);
             }
-            self.perform_requests();
             if let Some(operation) = self.perform_all(sink.as_deref_mut(), now) {
                 return Some(operation);
             }
             if self.end.is_some() || self.frames.is_empty() || !self.session.wants_frames() {
                 return None;
-            }
-        }
-    }
-
-    /// Starts the lookup of a table name that the stream waits for, and logs the renames that earlier ones found.
-    fn perform_requests(&mut self) {
-        while let Some(request) = self.session.next_request() {
-            match request {
-                options::Request::LookUpName(request) => {
-                    if let Err(reason) = self.describer.request_name(request) {
-                        self.on_describe_failed(reason);
-                    }
-                }
-                options::Request::ReportRename(rename) => report_rename(&rename),
             }
         }
     }
@@ -77,7 +62,13 @@ impl<S: Source> Driver<'_, S> {
                         self.on_describe_failed(reason);
                     }
                 }
-                Action::SetAside(ticket, entry) => self.set_aside(sink.as_deref_mut(), ticket, entry, now),
+                Action::LookUpName(request) => {
+                    if let Err(reason) = self.describer.request_name(request) {
+                        self.on_describe_failed(reason);
+                    }
+                }
+                Action::ReportRename(rename) => report_rename(&rename),
+                Action::DeadLetter(ticket, entry) => self.write_dead_letter(sink.as_deref_mut(), ticket, entry, now),
                 Action::Conclude(id, conclusion) => self.conclude(sink.as_deref_mut(), id, conclusion, now),
                 Action::TakeInventory => {
                     let keys = self.session.take_emptied_keys();
@@ -101,7 +92,7 @@ impl<S: Source> Driver<'_, S> {
     }
 
     /// Dead-letters a row, in the open Kafka transaction if there is one and otherwise through the DLQ writer.
-    fn set_aside<K: TransactionalSink>(
+    fn write_dead_letter<K: TransactionalSink>(
         &mut self,
         sink: Option<&mut K>,
         ticket: Ticket,
@@ -109,7 +100,7 @@ impl<S: Source> Driver<'_, S> {
         now: Moment,
     ) {
         if self.session.is_transactional() {
-            let is_new = match sink.map_or(Err(Refusal::Full), |sink| sink.set_aside(&entry)) {
+            let is_new = match sink.map_or(Err(Refusal::Full), |sink| sink.write_dead_letter(&entry)) {
                 Ok(is_new) => is_new,
                 Err(refusal) => return self.on_dlq_write_refused(refusal, now),
             };
@@ -117,7 +108,7 @@ impl<S: Source> Driver<'_, S> {
             self.session.dead_lettered(ticket, is_new);
         } else {
             self.expect_dead_letter(ticket, &entry);
-            self.request(Request::SetAside(ticket, entry));
+            self.request(Request::DeadLetter(ticket, entry));
         }
     }
 

@@ -71,7 +71,7 @@ impl<S: Source> Driver<'_, S> {
                 Err(failure) if failure.class == Class::Route && self.session.is_probe(delivery.ticket) => {}
                 Err(failure) => self.record_failure(delivery.ticket, failure),
             }
-            if let Some(committed) = self.session.delivery_timed(delivery, now) {
+            if let Some(committed) = self.session.delivery_reported(delivery, now) {
                 self.recorder.latency(committed, wall);
             }
         }
@@ -159,7 +159,7 @@ impl<S: Source> Driver<'_, S> {
 
     fn on_dlq_response(&mut self, response: Result<dlq_writer::Response, Failed>) {
         match response {
-            Ok(dlq_writer::Response::SetAside(rows)) => {
+            Ok(dlq_writer::Response::DeadLetter(rows)) => {
                 for (ticket, is_new) in rows {
                     self.dead_letter_log.stored(ticket);
                     self.session.dead_lettered(ticket, is_new);
@@ -197,7 +197,7 @@ impl<S: Source> Driver<'_, S> {
     fn on_dlq_failure(&mut self, failed: Failed) {
         match failed {
             Failed::Request(reason) => {
-                events::letters_failed(&reason);
+                events::dlq_failed(&reason);
                 self.session.dlq_failed(&reason, self.clock.now());
             }
             // A failed poll holds up no rows, so the session is not notified.
@@ -209,7 +209,7 @@ impl<S: Source> Driver<'_, S> {
             }
             // The next connection starts a new writer.
             Failed::Exited => {
-                events::letters_gone();
+                events::dlq_gone();
                 self.lose_source(None);
             }
         }

@@ -21,7 +21,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput;
 use walpost_core::protocol::pgoutput::{Begin, Column, Commit, Insert, Message, Relation, Tuple};
 use walpost_core::router::outbox::{Outbox, Outboxes};
-use walpost_core::router::{Options, Router};
+use walpost_core::router::{Mapping, Router};
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_core::util::backoff::Backoff;
@@ -123,8 +123,10 @@ impl Fixture {
             let describer = describer(catalog);
             let dlq_store =
                 dlq_store.map(|store| DlqWriter::with_poll_interval(poll_interval, store, false, with_remedy));
-            let workers = Workers { checkpointer: checkpointer(), describer, letters: dlq_store };
-            let driven = drive(&mut session, stream, &mut broker, workers, signals, clock).await;
+            let workers = Workers { checkpointer: checkpointer(), describer, dlq_writer: dlq_store };
+            let limits =
+                super::SinkLimits { room: || walpost_core::port::Window::UNLIMITED, stop: None, may_drain: |_| false };
+            let driven = drive(&mut session, stream, &mut broker, workers, signals, clock, limits).await;
             until(|| seen.is_catalog_dropped.get()).await;
             driven
         };
@@ -144,7 +146,7 @@ fn start() -> Start {
 
 fn outboxes() -> Outboxes {
     let table = TableName { schema: "public".to_owned(), table: "outbox".to_owned() };
-    Arc::from([Outbox { table, router: Router::new(Options::default()).unwrap() }])
+    Arc::from([Outbox { table, router: Router::new(Mapping::default()).unwrap() }])
 }
 
 fn template() -> Checkpoint {
@@ -217,7 +219,8 @@ fn one_event_with_inner_relation() -> Vec<Frame> {
 fn transactional() -> Fixture {
     let mut fixture = Fixture::new(one_event());
     let (interval, timeout) = (Duration::from_secs(60), Duration::from_secs(60));
-    fixture.settings.grouping = Some(TransactionLimits { interval, max_records: 1000, max_bytes: 1 << 20, timeout });
+    fixture.settings.transactions =
+        Some(TransactionLimits { interval, max_records: 1000, max_bytes: 1 << 20, timeout });
     fixture
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
@@ -75,9 +75,9 @@ impl Warnings {
 
     pub(super) fn failed(&mut self, subject: &str, error: &CommandError) {
         self.has_failed = true;
-        for Diagnostic { code, what, cause, hint } in error.diagnostics() {
-            let logged = Diagnostic { code, what, cause, hint: hint.clone() };
-            let reason = Diagnostic { hint: Hint::default(), ..logged.clone() };
+        for Problem { code, what, cause, hint } in error.problems() {
+            let logged = Problem { code, what, cause, hint: hint.clone() };
+            let reason = Problem { hint: Hint::default(), ..logged.clone() };
             let finding =
                 Finding::warning(codes::PRUNE_FAILED, subject, "cannot prune; retrying in the next round", hint);
             let is_same =

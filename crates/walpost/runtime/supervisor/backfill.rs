@@ -164,21 +164,24 @@ impl Supervisor {
         let Opened { read, streamed, claim, started_at, position, estimate } = opened;
         let (rows, exhausted, cursors) = read.into_rows(RowFilter::except(streamed, pending.readable.key.clone()));
         let progress = Progress { sql: Arc::clone(&sql), claim, cursors: cursors.clone(), started_at };
-        let is_overtaking = !self.session_settings.poison.is_parking();
+        let is_overtaking = !self.session_settings.dlq_policy.is_parking();
         let workers = Workers {
             checkpointer: Checkpointer::start(progress.clone(), checkpoint, progress::SaveError::is_final),
             describer: describer_for(&self.settings, sql.endpoint(), self.seed),
-            letters: dlq_store.map(|store| DlqWriter::of(store, is_overtaking)),
+            dlq_writer: dlq_store.map(|store| DlqWriter::of(store, is_overtaking)),
         };
-        let (inventory, lessons, first_ticket) = (beginning.inventory, beginning.lessons, beginning.first_ticket);
-        let start =
-            session::Start { inventory, lessons, first_ticket, ..session::Start::at(position, NO_TIMELINE, self.seed) };
+        let (inventory, bisection, first_ticket) = (beginning.inventory, beginning.bisection, beginning.first_ticket);
+        let start = session::Start {
+            inventory,
+            bisection,
+            first_ticket,
+            ..session::Start::at(position, NO_TIMELINE, self.seed)
+        };
         let (settings, status) = (&self.settings, &SharedStatus::new(self.clock));
-        let mut session = Session::with_options(
+        let mut session = Session::new(
             table_session::session_settings(settings),
-            workers.complete(settings.session_options()),
             settings.all_outboxes().clone(),
-            start,
+            workers.complete(start),
             self.clock.now(),
         );
         let watch = self.walsender_watch();

@@ -35,12 +35,12 @@ impl Carryover {
     /// the one that still applies to the server and the checkpoint.
     pub(super) fn start_at(&self, position: Lsn, last_session: Option<&LastSession>, seed: u64) -> Start {
         let mut start = Start::at(position, NO_TIMELINE, seed ^ self.next_ticket.0);
-        start.lessons = self.bisection.clone();
+        start.bisection = self.bisection.clone();
         start.first_ticket = self.next_ticket;
         if let Some(last_session) = last_session
             && last_session.is_at(position)
         {
-            start.first_owed = last_session.first_pending();
+            start.first_pending = last_session.first_pending();
             start.settled_ahead = Arc::clone(&self.settled_ahead);
         }
         start
@@ -48,7 +48,7 @@ impl Carryover {
 
     /// Returns whether a session has come closer to a record that aborts Kafka transactions.
     pub(super) fn has_bisection_advanced(&self, end: &End) -> bool {
-        end.lessons.has_advanced_since(&self.bisection)
+        end.bisection.has_advanced_since(&self.bisection)
     }
 
     /// Records that an attempt has ended for another reason than a rejected record.
@@ -65,7 +65,7 @@ impl Carryover {
 
     /// Keeps the state of a backfill, whose positions say nothing about the WAL.
     pub(super) fn keep_backfill(&mut self, end: &End) {
-        self.bisection.clone_from(&end.lessons);
+        self.bisection.clone_from(&end.bisection);
         self.next_ticket = end.next_ticket;
     }
 }

@@ -162,7 +162,7 @@ impl Supervisor {
     async fn skip_erased(&self, point: &ResumePoint, start: &mut session::Start) -> Result<(), AttemptEnd> {
         let mut settled = erased::in_stream(&point.sql, self.settings.name(), &point.server, start.position).await?;
         // A failing key can keep the checkpoint before another key's dead letter until long after that is dropped.
-        if self.settings.destination().is_some() && self.session_settings.poison.needs_store() {
+        if self.settings.destination().is_some() && self.session_settings.dlq_policy.needs_store() {
             let dropped = erased::dropped_in_stream(&point.sql, self.settings.name(), &point.server, start.position);
             settled.extend(dropped.await?);
         }

@@ -15,7 +15,6 @@ use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::table::TableName;
 use walpost_postgres::Error;
 use walpost_postgres::admin::inspect::LateMember;
-use walpost_postgres::admin::preflight;
 use walpost_postgres::client::sql;
 use walpost_postgres::retention::attachments::Attachments;
 
@@ -120,7 +119,7 @@ impl Checker<'_> {
             }
             (Assessment::Gap(Certainty::Probable), _) => {
                 self.status.publication_broke(1);
-                events::publication_changed_with(table, preflight::Change::Broken, is_recorded);
+                events::publication_interrupted(table, is_recorded);
             }
             (Assessment::Gap(Certainty::Possible), _) => {
                 report_gap(table, report::describe(table, change, Certainty::Possible), is_recorded);

@@ -162,7 +162,7 @@ impl From<SetupError> for AttemptEnd {
         match error {
             SetupError::Postgres(error) => Self::Postgres(error),
             SetupError::Checkpoint(error) => Self::Checkpoint(error),
-            SetupError::Letters(error) => Self::Dlq(error),
+            SetupError::Dlq(error) => Self::Dlq(error),
             SetupError::Refused(error) => Self::SetupRefused(error),
         }
     }

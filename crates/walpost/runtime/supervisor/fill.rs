@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime};
@@ -60,7 +60,7 @@ impl Supervisor {
             Ok(filled) => {
                 tracing::info!(code = "fill_finished", rows = filled.published, "the fill has finished");
                 for warning in filled.warnings {
-                    let warning = Diagnostic::parse(codes::FILL_AUTOMATIC, &warning.to_string());
+                    let warning = Problem::parse(codes::FILL_AUTOMATIC, &warning.to_string());
                     lasting::show(Finding::of(Severity::Warning, "source.on_slot_lost", warning), Lifetime::HOUR);
                 }
                 self.waits.reset_retries();

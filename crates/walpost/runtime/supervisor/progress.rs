@@ -87,7 +87,7 @@ impl LastSession {
             claim: None,
             position: end.position,
             commit_time: end.commit_time,
-            first_pending: end.first_owed,
+            first_pending: end.first_pending,
             unfinished: Unfinished::of(end),
         }
     }

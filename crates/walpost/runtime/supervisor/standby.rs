@@ -85,7 +85,7 @@ impl Supervisor {
 
     /// Keeps up with the dead letters while standing by, so that a takeover does not take longer the more there are.
     async fn catch_up_dlq(&mut self) {
-        if !self.session_settings.poison.needs_store() {
+        if !self.session_settings.dlq_policy.needs_store() {
             return;
         }
         let open = || AnyDlq::of_relay(&self.settings, &self.sink, &self.dlq_cache);

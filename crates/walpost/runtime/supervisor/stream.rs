@@ -8,7 +8,7 @@ use walpost_core::port::{Sink, TransactionalSink as _};
 use walpost_core::position::Checkpoint;
 use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::wal::session::{Cause, End, Session, Start};
+use walpost_core::wal::session::{self, Cause, End, Session, Start};
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::{Class, Error as PostgresError};
 use walpost_postgres::client::sql;
@@ -26,7 +26,7 @@ use super::watches::{StopReason, Subjects};
 use super::{Supervisor, attachments, busy, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
-use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, SinkLimits, Workers, drive_within};
+use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, SinkLimits, Workers, drive};
 use crate::runtime::signals::within_deadline;
 use crate::telemetry::events;
 
@@ -169,11 +169,9 @@ impl Supervisor {
     }
 
     fn new_session(&self, start: Start, workers: &Workers, unlisted: &Unlisted<'_>) -> Session {
-        let mut options = workers.complete(self.settings.session_options());
-        options.awaits_stop = self.awaits_stop;
-        options.unlisted_tables.clone_from(&unlisted.tables);
-        let outboxes = self.settings.all_outboxes().clone();
-        Session::with_options(self.session_settings.clone(), options, outboxes, start, self.clock.now())
+        let settings = session::Settings { awaits_stop: self.awaits_stop, ..self.session_settings.clone() };
+        let start = Start { unlisted_tables: unlisted.tables.clone(), ..workers.complete(start) };
+        Session::new(settings, self.settings.all_outboxes().clone(), start, self.clock.now())
     }
 
     fn announce(&mut self, connection: &Connection, on_first_stream: &impl Fn()) {
@@ -207,10 +205,10 @@ impl Supervisor {
         } else {
             Checkpointer::start(store, checkpoint, |error| !error.is_retried_while_streaming())
         };
-        let is_overtaking = !self.session_settings.poison.is_parking();
+        let is_overtaking = !self.session_settings.dlq_policy.is_parking();
         let dlq_writer = dlq_store.map(|store| DlqWriter::of(store, is_overtaking));
         let describer = crate::runtime::driver::describer_for(&self.settings, sql.endpoint(), self.seed);
-        Workers { checkpointer, describer, letters: dlq_writer }
+        Workers { checkpointer, describer, dlq_writer: dlq_writer }
     }
 
     /// Drives the session to its end.
@@ -261,8 +259,7 @@ impl Supervisor {
         let signals = Signals { stop, server_gone, recorder: &mut self.recorder };
         let room = || switch.room(self.session_settings.max_bytes);
         let limits = SinkLimits { room, stop: Some(self.stop.clone()), may_drain: is_refusal };
-        let driven =
-            drive_within(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock, limits).await;
+        let driven = drive(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock, limits).await;
         Stopped { driven, reason, loss }
     }
 
@@ -311,11 +308,11 @@ impl Supervisor {
 /// Picks the main cause from everything that was reported when a session ended.
 pub(super) fn main_cause(driven: Driven<PostgresError>, is_fenced: bool, lost_sink: Option<Failure>) -> AttemptEnd {
     let unfinished = Unfinished::of(&driven.end);
-    let Driven { end: End { cause, .. }, source_error, sink_verdict } = driven;
+    let Driven { end: End { cause, .. }, source_error, sink_error } = driven;
     if is_fenced && let Cause::Aborted(_, failure) = &cause {
         return AttemptEnd::Fenced(failure.clone());
     }
-    match (cause, lost_sink.or(sink_verdict)) {
+    match (cause, lost_sink.or(sink_error)) {
         // This says more than the sink's fatal error, because it identifies the rejected record.
         (cause @ Cause::Undeliverable(..), _) => AttemptEnd::Session { cause, unfinished, source_error },
         (_, Some(failure)) => AttemptEnd::Sink(failure),

@@ -33,17 +33,17 @@ fn view() -> View {
         watermark: position,
         checkpointed: position,
         confirmed: position,
-        owed: Load::default(),
-        out: 0,
+        pending: Load::default(),
+        in_flight: 0,
         oldest_unsettled: None,
         last_settled: None,
         counters: Counters::default(),
         wants_frames: true,
         awaits_description: false,
-        awaits_letters: false,
+        awaits_dlq: false,
         heard_at: at(100),
         is_stopping: false,
-        trouble: None,
+        stall_reason: None,
     }
 }
 
@@ -61,7 +61,7 @@ fn healthy() -> Snapshot {
         held_since: None,
         checkpoint_due_since: None,
         undescribed_since: None,
-        letters_due_since: None,
+        dlq_due_since: None,
     });
     snapshot
 }
@@ -71,7 +71,7 @@ fn stream(snapshot: &mut Snapshot) -> &mut StreamSnapshot {
 }
 
 fn add_pending(snapshot: &mut Snapshot) {
-    stream(snapshot).view.owed = Load { records: 3, bytes: 10 };
+    stream(snapshot).view.pending = Load { records: 3, bytes: 10 };
 }
 
 /// A name, a change to a healthy relay, and the expected liveness, state and reason patterns at 100 s.
@@ -110,7 +110,7 @@ const CASES: &[Case] = &[
     (
         "a closed route",
         |s| {
-            stream(s).view.trouble = Some(Failure::new(Class::Route, "topic \"a\" is missing"));
+            stream(s).view.stall_reason = Some(Failure::new(Class::Route, "topic \"a\" is missing"));
             stream(s).held_since = Some(at(98));
         },
         true,
@@ -120,7 +120,7 @@ const CASES: &[Case] = &[
     (
         "held by dead letters",
         |s| {
-            stream(s).view.trouble = Some(Failure::new(Class::Row, "100 dead letters"));
+            stream(s).view.stall_reason = Some(Failure::new(Class::Row, "100 dead letters"));
             stream(s).held_since = Some(at(98));
         },
         true,
@@ -142,16 +142,16 @@ const CASES: &[Case] = &[
         |s| {
             add_pending(s);
             stream(s).acknowledged_at = at(88);
-            s.sink_away = Some(("refused".into(), at(95)));
+            s.sink_outage = Some(("refused".into(), at(95)));
         },
         true,
         "streaming",
         &["12 s", "5 s: refused"],
     ),
-    ("a recently unreachable sink", |s| s.sink_away = Some(("refused".into(), at(91))), true, "streaming", &[]),
+    ("a recently unreachable sink", |s| s.sink_outage = Some(("refused".into(), at(91))), true, "streaming", &[]),
     (
         "an unreachable sink without pending records",
-        |s| s.sink_away = Some(("refused".into(), at(90))),
+        |s| s.sink_outage = Some(("refused".into(), at(90))),
         true,
         "streaming",
         &["[sink_unreachable] … 10 s … refused"],
@@ -165,10 +165,10 @@ const CASES: &[Case] = &[
         "streaming",
         &["due 10 s ago"],
     ),
-    ("a DLQ write is due", |s| stream(s).letters_due_since = Some(at(95)), true, "streaming", &[]),
+    ("a DLQ write is due", |s| stream(s).dlq_due_since = Some(at(95)), true, "streaming", &[]),
     (
         "a DLQ write is stalled",
-        |s| stream(s).letters_due_since = Some(at(88)),
+        |s| stream(s).dlq_due_since = Some(at(88)),
         true,
         "streaming",
         &["[dlq_writer_stalled] … 12 s"],

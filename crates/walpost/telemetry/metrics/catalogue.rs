@@ -174,29 +174,29 @@ metrics! {
     };
     /// Pending records: read from the WAL but not yet settled.
     Gauge "walpost_owed_records" [] = |facts, to| {
-        of_stream(facts, to, |stream| number(stream.view.owed.records as u64));
+        of_stream(facts, to, |stream| number(stream.view.pending.records as u64));
     };
     /// Size of the pending records in bytes, as `limits.in_flight_bytes` counts it.
-    Gauge "walpost_owed_bytes" [] = |facts, to| of_stream(facts, to, |stream| number(stream.view.owed.bytes as u64));
+    Gauge "walpost_owed_bytes" [] = |facts, to| of_stream(facts, to, |stream| number(stream.view.pending.bytes as u64));
     /// Pending records that have been passed to the sink.
-    Gauge "walpost_in_flight_records" [] = |facts, to| of_stream(facts, to, |stream| number(stream.view.out as u64));
+    Gauge "walpost_in_flight_records" [] = |facts, to| of_stream(facts, to, |stream| number(stream.view.in_flight as u64));
     /// Seconds since the sink's last acknowledgement while records are pending, otherwise 0.
     Gauge "walpost_unacknowledged_seconds" [] = |facts, to| {
-        of_stream(facts, to, |stream| match stream.view.owed.records {
+        of_stream(facts, to, |stream| match stream.view.pending.records {
             0 => 0.0,
             _ => facts.seconds_since(stream.acknowledged_at),
         });
     };
     /// Seconds since the sink became unreachable, otherwise 0. Kafka is probed after two seconds without a response.
     Gauge "walpost_sink_away_seconds" [] = |facts, to| {
-        let since = facts.snapshot.sink_away.as_ref().map(|(_, since)| *since);
+        let since = facts.snapshot.sink_outage.as_ref().map(|(_, since)| *since);
         of_stream(facts, to, |_| facts.age_or_zero(since));
     };
     /// Seconds for which rows have been held after a failed delivery or because the DLQ is full, by class. Omitted
     /// while no rows are held.
     Gauge "walpost_held_seconds" ["class"] = |facts, to| {
         if let Some(stream) = &facts.snapshot.link
-            && let Some(failure) = &stream.view.trouble
+            && let Some(failure) = &stream.view.stall_reason
             && let Some(since) = stream.held_since
         {
             to.of(&[class_label(failure.class)], facts.seconds_since(since));
@@ -205,7 +205,7 @@ metrics! {
 
     /// Rows moved to the DLQ, by cause: `own` (the row failed) or `parked` (an earlier row with its key is in the DLQ).
     Counter "walpost_dead_letters_total" ["cause"] = |facts, to| {
-        to.count_of(&["own"], facts.counters().set_aside);
+        to.count_of(&["own"], facts.counters().failed);
         to.count_of(&["parked"], facts.counters().parked);
     };
     /// Marked dead letters that were processed, by outcome: `sent`, `returned` (the replay failed) or `dropped`.
@@ -216,18 +216,18 @@ metrics! {
     };
     /// Dead letters that have been neither replayed nor dropped.
     Gauge "walpost_dead_letters_open" [] = |facts, to| {
-        let Some(dlq) = &facts.snapshot.letters else { return };
+        let Some(dlq) = &facts.snapshot.dlq else { return };
         to.count(dlq.open);
     };
     /// The age of the oldest open dead letter, or 0 if there is none. In poll mode, it is the age of the failed row.
     Gauge "walpost_oldest_dead_letter_age_seconds" [] = |facts, to| {
-        let Some(dlq) = &facts.snapshot.letters else { return };
+        let Some(dlq) = &facts.snapshot.dlq else { return };
         let age = facts.measurements.oldest_dead_letter.and_then(|time| facts.wall.since(time));
         to.put_known(if dlq.open == 0 { Some(0.0) } else { age.map(|age| age.as_secs_f64()) });
     };
     /// Keys whose later events are parked behind a dead letter.
     Gauge "walpost_parked_keys" [] = |facts, to| {
-        let Some(dlq) = &facts.snapshot.letters else { return };
+        let Some(dlq) = &facts.snapshot.dlq else { return };
         to.count(dlq.parked_keys);
     };
     /// Seconds for which DLQ replay and drop requests have been unreadable, otherwise 0. Publishing is not affected.

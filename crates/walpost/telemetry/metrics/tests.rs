@@ -36,17 +36,17 @@ fn full_snapshot() -> Snapshot {
         watermark: Lsn::new(3000),
         checkpointed: Lsn::new(2000),
         confirmed: Lsn::new(1000),
-        owed: Load { records: 5, bytes: 500 },
-        out: 4,
+        pending: Load { records: 5, bytes: 500 },
+        in_flight: 4,
         oldest_unsettled: Some(Timestamp::default()),
         last_settled: Some(Timestamp::default()),
         counters: Counters::default(),
         wants_frames: true,
         awaits_description: false,
-        awaits_letters: false,
+        awaits_dlq: false,
         heard_at: at(99),
         is_stopping: false,
-        trouble: Some(Failure::new(Class::Route, "closed")),
+        stall_reason: Some(Failure::new(Class::Route, "closed")),
     };
     snapshot.phase = Phase::Streaming;
     (snapshot.beat_at, snapshot.turned_at) = (at(100), at(100));
@@ -58,9 +58,9 @@ fn full_snapshot() -> Snapshot {
         held_since: Some(at(96)),
         checkpoint_due_since: Some(at(98)),
         undescribed_since: None,
-        letters_due_since: None,
+        dlq_due_since: None,
     });
-    snapshot.sink_away = Some(("refused".to_owned(), at(94)));
+    snapshot.sink_outage = Some(("refused".to_owned(), at(94)));
     snapshot.marks_unread = Some((None, at(95)));
     snapshot.totals.delivered = 17;
     snapshot.totals.undelivered = BTreeMap::from([("route", 2)]);
@@ -78,7 +78,7 @@ fn full_snapshot() -> Snapshot {
     };
     let usage = Usage { flushed: Lsn::new(4500), limit: Some(1 << 20), oldest_writer_s: Some(1.5), slot: Some(slot) };
     snapshot.server.usage = Some((usage, at(99)));
-    snapshot.letters = Some(DlqSnapshot { open: 3, parked_keys: 2 });
+    snapshot.dlq = Some(DlqSnapshot { open: 3, parked_keys: 2 });
     snapshot
 }
 

@@ -2,12 +2,12 @@
 
 use walpost_core::codes::{self, Advice};
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::{Hint, Part};
 
 use super::advice;
-use super::report::{Level, Problem, shortened};
+use super::report::{Level, PageProblem, shortened};
 use crate::output::Line;
 use crate::report::label;
 use crate::report::problems::{self, Detail};
@@ -52,8 +52,8 @@ pub(super) fn without_details(finding: &Finding) -> Finding {
 }
 
 /// Returns the problems, the most urgent first.
-pub(super) fn describe(findings: &[Finding], has_details: bool) -> Vec<Problem> {
-    let mut described: Vec<Problem> = Vec::new();
+pub(super) fn describe(findings: &[Finding], has_details: bool) -> Vec<PageProblem> {
+    let mut described: Vec<PageProblem> = Vec::new();
     for severity in [Severity::Error, Severity::Warning, Severity::Note] {
         for problem in problems::arrange(findings, severity, Detail::Short) {
             let lines = Vec::from_iter(problem.lines(label(severity), "status").into_iter().map(shortened_line));
@@ -66,7 +66,7 @@ pub(super) fn describe(findings: &[Finding], has_details: bool) -> Vec<Problem> 
     described
 }
 
-fn with_title(finding: &Finding, lines: Vec<Line>, has_details: bool) -> Problem {
+fn with_title(finding: &Finding, lines: Vec<Line>, has_details: bool) -> PageProblem {
     let mut codes = vec![finding.code.name().to_owned()];
     let mut advice: Advice = advice::for_finding(finding);
     if let Some((code, of_cause)) = advice::for_cause(finding) {
@@ -79,7 +79,7 @@ fn with_title(finding: &Finding, lines: Vec<Line>, has_details: bool) -> Problem
         };
         advice = Advice { anchor, ..of_cause };
     }
-    Problem {
+    PageProblem {
         level: match finding.severity {
             Severity::Note => Level::Info,
             Severity::Warning => Level::Warning,
@@ -87,7 +87,7 @@ fn with_title(finding: &Finding, lines: Vec<Line>, has_details: bool) -> Problem
         },
         codes,
         title: advice.title.to_owned(),
-        message: has_details.then(|| shortened(&Diagnostic::from(finding.clone()).without_code())),
+        message: has_details.then(|| shortened(&Problem::from(finding.clone()).without_code())),
         next_step: advice.next_step.to_owned(),
         runbook: format!("docs/runbook.md#{}", advice.anchor),
         lines,

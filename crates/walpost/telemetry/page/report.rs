@@ -17,7 +17,7 @@ pub(crate) struct Report {
     pub(crate) level: Level,
     /// The state in one line.
     pub(crate) summary: String,
-    pub(crate) problems: Vec<Problem>,
+    pub(crate) problems: Vec<PageProblem>,
     /// The lines that `walpost status` has too: about failed events, about the relay, and about its notes.
     #[serde(default)]
     pub(crate) failed: Vec<Line>,
@@ -51,7 +51,7 @@ pub(crate) enum Level {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Problem {
+pub(crate) struct PageProblem {
     pub(crate) level: Level,
     /// The message's code, followed by the code of its cause if that has a next step of its own.
     pub(crate) codes: Vec<String>,

@@ -79,16 +79,15 @@ impl Recorder {
     pub(crate) fn polled(&mut self, poller: &Poller, report: &PollReport, failure: Option<String>, now: Moment) {
         self.status.turn(now);
         let status = poller.status(now);
-        self.totals.counters =
-            Counters { set_aside: report.dead_rows, parked: report.parked_rows, ..Counters::default() };
+        self.totals.counters = Counters { failed: report.dead_rows, parked: report.parked_rows, ..Counters::default() };
         self.totals.reconnects.insert("postgres", report.failed_statements);
         let has_acknowledged =
             std::mem::replace(&mut self.delivered_before, self.totals.delivered) != self.totals.delivered;
         let retrying_rows = report.sweep.map(|sweep| sweep.retrying);
         self.follow_outage(&status, report, has_acknowledged, now);
-        let mut owed = status.pending.records;
+        let mut pending = status.pending.records;
         if self.poll_outage.failure.is_some() {
-            owed = owed.max(retrying_rows.and_then(|rows| usize::try_from(rows).ok()).unwrap_or(0)).max(1);
+            pending = pending.max(retrying_rows.and_then(|rows| usize::try_from(rows).ok()).unwrap_or(0)).max(1);
         }
         // The positions stay unknown, because they are published only through `Snapshot::last`.
         let view = View {
@@ -96,21 +95,21 @@ impl Recorder {
             watermark: Lsn::INVALID,
             checkpointed: Lsn::INVALID,
             confirmed: Lsn::INVALID,
-            owed: Load { records: owed, bytes: status.pending.bytes },
-            out: status.in_flight,
+            pending: Load { records: pending, bytes: status.pending.bytes },
+            in_flight: status.in_flight,
             oldest_unsettled: report.oldest_pending,
             last_settled: None,
             counters: self.totals.counters,
             wants_frames: false,
             awaits_description: false,
-            awaits_letters: false,
+            awaits_dlq: false,
             heard_at: now,
             is_stopping: poller.is_stopping(),
-            trouble: self.poll_outage.failure.clone().or_else(|| report.hold.clone()),
+            stall_reason: self.poll_outage.failure.clone().or_else(|| report.hold.clone()),
         };
         self.stream = Some(next_snapshot(self.stream.as_ref(), view, has_acknowledged, None, now));
         self.publishing.rate_limited = status.rate_limited;
-        self.copy_publishing(status.breaker, owed > 0 && !has_acknowledged);
+        self.copy_publishing(status.breaker, pending > 0 && !has_acknowledged);
         self.status.set_poll(PollSnapshot {
             leases: status.leases,
             fenced_writes: report.fenced_writes,
@@ -124,10 +123,10 @@ impl Recorder {
             snapshot.down_since = now;
         }
         snapshot.link = self.stream.clone().filter(|_| failure.is_none());
-        snapshot.letters =
+        snapshot.dlq =
             report.sweep.map(|sweep| DlqSnapshot { open: sweep.dead + sweep.parked, parked_keys: sweep.blocked_keys });
         snapshot.totals.clone_from(&self.totals);
-        snapshot.sink_away.clone_from(&self.sink_outage);
+        snapshot.sink_outage.clone_from(&self.sink_outage);
         snapshot.traffic = Arc::from(report.traffic.flows());
         drop(snapshot);
         self.enter(failure.map_or(Phase::Streaming, Phase::Reconnecting));

@@ -17,13 +17,13 @@ fn at(seconds: u64) -> Moment {
 }
 
 fn session(position: u64) -> Session {
-    let inventory = Inventory { letters: 2, ..Inventory::default() };
+    let inventory = Inventory { entries: 2, ..Inventory::default() };
     let start = Start { inventory, ..Start::at(Lsn::new(position), Timeline(1), 0) };
     Session::new(Settings::default(), Outboxes::from([]), start, at(0))
 }
 
 fn with_pending(records: usize) -> View {
-    View { owed: Load { records, bytes: 1 }, ..session(1000).view() }
+    View { pending: Load { records, bytes: 1 }, ..session(1000).view() }
 }
 
 /// Returns the snapshots for a series of views, one second apart.
@@ -62,7 +62,7 @@ fn progress_timer_restarts_on_data_or_paused_reading() {
 #[test]
 fn hold_and_describe_timers_run_only_while_active() {
     let failure = Failure::new(Class::Route, "closed");
-    let stuck = View { trouble: Some(failure), awaits_description: true, ..with_pending(1) };
+    let stuck = View { stall_reason: Some(failure), awaits_description: true, ..with_pending(1) };
     let views = [with_pending(1), stuck.clone(), stuck.clone(), with_pending(1), stuck].map(|view| (view, false));
     let snapshots = snapshots(views);
     let since: Vec<_> = snapshots.iter().map(|stream| (stream.held_since, stream.undescribed_since)).collect();
@@ -73,11 +73,11 @@ fn hold_and_describe_timers_run_only_while_active() {
 fn dlq_timer_restarts_on_each_completed_write() {
     let awaiting_dlq = |parked| {
         let counters = Counters { parked, ..Counters::default() };
-        View { awaits_letters: true, counters, ..with_pending(1) }
+        View { awaits_dlq: true, counters, ..with_pending(1) }
     };
     let views = [with_pending(1), awaiting_dlq(0), awaiting_dlq(0), awaiting_dlq(3), awaiting_dlq(3), with_pending(1)]
         .map(|view| (view, true));
-    let since: Vec<_> = snapshots(views).iter().map(|stream| stream.letters_due_since).collect();
+    let since: Vec<_> = snapshots(views).iter().map(|stream| stream.dlq_due_since).collect();
     assert_eq!(since, [None, Some(2), Some(2), Some(4), Some(4), None].map(|second| second.map(at)));
 }
 
@@ -121,6 +121,6 @@ fn totals_survive_sessions_and_phase_is_updated() {
     assert_eq!((snapshot.totals.undelivered["sink"], snapshot.totals.reconnects["source_lost"]), (1, 1));
     recorder.stopping();
     let snapshot = status.read();
-    assert_eq!((snapshot.letters, snapshot.phase), (Some(DlqSnapshot { open: 2, parked_keys: 0 }), Phase::Stopping));
+    assert_eq!((snapshot.dlq, snapshot.phase), (Some(DlqSnapshot { open: 2, parked_keys: 0 }), Phase::Stopping));
     assert_eq!(Arc::as_ref(&snapshot.traffic), []);
 }

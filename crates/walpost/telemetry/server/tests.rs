@@ -37,7 +37,7 @@ fn start_server(status: &SharedStatus) -> SocketAddr {
 fn start_failing_server(options: Options) -> SocketAddr {
     let status = SharedStatus::new(Clock::start());
     status.lock().phase = Phase::Reconnecting("[login_failed] orders.internal rejects the password".to_owned());
-    status.lock().letters = Some(DlqSnapshot { open: 3, parked_keys: 1 });
+    status.lock().dlq = Some(DlqSnapshot { open: 3, parked_keys: 1 });
     let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();
     spawn_with(listener, status, about(), None, options).unwrap();

@@ -65,7 +65,7 @@ fn report_invalid(message: &str, reason: &str) {
 
 fn spawn(settings: &Settings, status: &SharedStatus) -> Result<Option<(Tracer, oneshot::Receiver<()>)>> {
     let mut routers = settings.all_outboxes().iter().map(|outbox| &outbox.router);
-    let Some(router) = routers.find(|router| router.extensions().trace_column.is_some()) else { return Ok(None) };
+    let Some(router) = routers.find(|router| router.mapping().trace_column.is_some()) else { return Ok(None) };
     let Some(options) = Options::read(&Process).map_err(|reason| anyhow!(reason))? else { return Ok(None) };
     for reason in &options.ignored {
         report_invalid("ignoring a variable, and using its default", reason);
@@ -83,7 +83,7 @@ fn spawn(settings: &Settings, status: &SharedStatus) -> Result<Option<(Tracer, o
             .into_iter()
             .chain(options.resource.clone())
             .collect(),
-        operation: router.options().tracing_operation_name.clone(),
+        operation: router.mapping().span_name.clone(),
         database: settings.connection().database().to_owned(),
     };
     let (queue, attempts) = mpsc::channel(attempts_for(options.queue_spans));

@@ -48,7 +48,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                     self.ledger.issue(Item {
                         identity: dead_letter.identity,
                         made: Ok(record),
-                        origin: Origin::Letter(id),
+                        origin: Origin::Replay(id),
                     });
                 }
                 Err(RouteError::Pending(pending)) => {
@@ -66,7 +66,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 {
                     self.fail_replay(id, deferral::unlisted_reason(&dead_letter.table));
                 }
-                Err(error) => self.fail_replay(id, error.into_released().reason),
+                Err(error) => self.fail_replay(id, error.into_rejection().reason),
             }
         }
         None

@@ -113,13 +113,13 @@ impl<P: Copy + Ord> Dispatcher<P> {
             // `handle_failure` applies the disposition immediately, so there is nothing to remember.
             (_, Some(_)) if !self.is_transactional => {}
             (Origin::Log(_), Some(Disposition::DeadLetter(cause))) => self.bisection.reject_row(*identity, cause),
-            (Origin::Letter(_), Some(Disposition::FailReplay(id))) => {
+            (Origin::Replay(_), Some(Disposition::FailReplay(id))) => {
                 self.bisection.reject_replay(id, failure.reason.clone());
             }
             // An unreachable sink or a withdrawn record says nothing about the row.
             _ if !is_suspect => {}
             (Origin::Log(_), _) => self.bisection.suspect_row(*identity),
-            (Origin::Letter(id), _) => self.bisection.suspect_replay(*id),
+            (Origin::Replay(id), _) => self.bisection.suspect_replay(*id),
         }
     }
 
@@ -148,7 +148,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Retries a refused record alone, once the records before it have been reported.
     fn isolate(&mut self, ticket: Ticket) {
         match self.ledger.item(ticket) {
-            Some(Item { origin: Origin::Letter(id), .. }) => self.bisection.suspect_replay(*id),
+            Some(Item { origin: Origin::Replay(id), .. }) => self.bisection.suspect_replay(*id),
             Some(Item { identity, origin: Origin::Log(_), .. }) => self.bisection.isolate(*identity),
             None => {}
         }
@@ -214,7 +214,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     pub(super) fn disposition(&self, ticket: Ticket, failure: &Failure) -> Option<Disposition> {
         let policy = &self.dlq.policy;
         match (failure.class, &self.ledger.item(ticket)?.origin) {
-            (Class::Row | Class::Route, Origin::Letter(id)) => Some(Disposition::FailReplay(*id)),
+            (Class::Row | Class::Route, Origin::Replay(id)) => Some(Disposition::FailReplay(*id)),
             (Class::Row, Origin::Log(_)) if policy.on_bad_row == OnBadRow::Stop => None,
             (Class::Row, Origin::Log(_)) => Some(Disposition::DeadLetter(Cause::Row(failure.reason.clone()))),
             (Class::Route, Origin::Log(_)) if policy.on_closed_route == OnClosedRoute::Hold => None,

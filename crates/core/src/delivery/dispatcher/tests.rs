@@ -136,7 +136,7 @@ fn replay(dispatcher: &mut Dispatcher<Lsn>, of: Ticket, id: DeadLetterId) {
     let (identity, made) = (item.identity, item.made.clone());
     let dead_letter = WalRow::default().to_dead_letter(identity, Cause::Parked, made.clone().ok());
     dispatcher.on_marked(Marked { id, request: Request::Replay, letter: dead_letter, fetched: None });
-    dispatcher.ledger.issue(Item { identity, made, origin: Origin::Letter(id) });
+    dispatcher.ledger.issue(Item { identity, made, origin: Origin::Replay(id) });
 }
 
 #[test]

@@ -78,9 +78,9 @@ impl KeyEntries {
 
 impl OpenEntries {
     pub(super) fn of(inventory: Inventory, entries_of: impl Fn(&TableName, &KeyTexts, Place) -> KeyEntries) -> Self {
-        let Inventory { letters: count, parked, roots, parked_bytes } = inventory;
+        let Inventory { entries: count, parked, roots, parked_bytes } = inventory;
         let mut keys: BTreeMap<TableName, BTreeMap<KeyTexts, KeyEntries>> = BTreeMap::new();
-        for Parked { key: ParkingKey { table, route, key }, letters: count, first, has_failed } in parked {
+        for Parked { key: ParkingKey { table, route, key }, entries: count, first, has_failed } in parked {
             let texts = (key, route);
             let entries = KeyEntries { count, has_failed, ..entries_of(&table, &texts, first) };
             keys.entry(table).or_default().insert(texts, entries);

@@ -14,7 +14,7 @@ use super::{DlqTracker, InventoryState};
 use crate::codes;
 use crate::dlq::probes::MAX_PROBES;
 use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey, Request, deferral};
-use crate::problem::Diagnostic;
+use crate::problem::Problem;
 use crate::problem::hint::Hint;
 use crate::table::TableName;
 
@@ -264,7 +264,7 @@ impl DlqTracker {
 /// Returns why a replay has failed while its key has older dead letters in another queue.
 fn would_overtake(DeadLetterId(id): DeadLetterId) -> String {
     let hint = Hint::new("once those are sent or dropped, run: ").walpost(format!("dlq replay --id {id}"));
-    Diagnostic::new(codes::DLQ_WOULD_OVERTAKE, "the event was not sent")
+    Problem::new(codes::DLQ_WOULD_OVERTAKE, "the event was not sent")
         .cause("earlier events of its key are in the DLQ under another route")
         .hint(hint)
         .to_string()

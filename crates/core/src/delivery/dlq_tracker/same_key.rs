@@ -154,7 +154,7 @@ fn queues_of<'a>(
 fn wal_row(ledger: &Ledger<impl Copy + Ord>, ticket: Ticket) -> Option<&WalRow> {
     match &ledger.item(ticket)?.origin {
         Origin::Log(row) => Some(row),
-        Origin::Letter(_) => None,
+        Origin::Replay(_) => None,
     }
 }
 

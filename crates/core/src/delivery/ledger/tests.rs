@@ -25,7 +25,7 @@ fn record(ordinal: u64, length: usize) -> Item {
 }
 
 fn replay() -> Item {
-    Item { origin: Origin::Letter(DeadLetterId(7)), ..record(99, 10) }
+    Item { origin: Origin::Replay(DeadLetterId(7)), ..record(99, 10) }
 }
 
 /// Marks the next waiting item as in flight.

@@ -86,7 +86,6 @@ impl fmt::Display for Kind {
 
 /// An invalid `pgoutput` protocol 1 message. Offsets count from the message's tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ParseError {
     /// The message is empty.
     #[error("the server sent an empty pgoutput message")]

@@ -22,7 +22,7 @@ pub(super) struct ShapeBinder<'b, 'extended, 'own> {
 impl ShapeBinder<'_, '_, '_> {
     pub(super) fn headers(&self) -> Vec<Placed> {
         let mut headers = Vec::new();
-        for (name, placeholder) in &self.router.extensions.shape.headers {
+        for (name, placeholder) in &self.router.mapping.shape.headers {
             let cell = self.cell(placeholder, HEADER).map(|cell| ShapedCell { is_text: true, ..cell });
             headers.push(Placed::Shaped(Arc::from(name.as_str()), cell));
         }
@@ -30,11 +30,11 @@ impl ShapeBinder<'_, '_, '_> {
     }
 
     pub(super) fn body(&self, members: &[(String, Template)]) -> Slot<ShapedBody> {
-        let options = &self.router.options;
-        let name = options.table_field_event_payload.clone();
+        let mapping = &self.router.mapping;
+        let name = mapping.payload_column.clone();
         let payload = self.cell(&Placeholder { name, is_text: false, is_optional: false }, Role::PAYLOAD)?;
-        let merges_payload = self.router.extensions.shape.merges_payload;
-        Ok(ShapedBody::new(self.members(members)?, payload, merges_payload, options.route_tombstone_on_empty_payload))
+        let merges_payload = self.router.mapping.shape.merges_payload;
+        Ok(ShapedBody::new(self.members(members)?, payload, merges_payload, mapping.empty_payload_is_tombstone))
     }
 
     fn members(&self, members: &[(String, Template)]) -> Slot<Vec<(String, Node)>> {
@@ -54,8 +54,8 @@ impl ShapeBinder<'_, '_, '_> {
 
     fn cell(&self, placeholder: &Placeholder, role: Role) -> Slot<ShapedCell> {
         let Placeholder { name, is_text, is_optional } = placeholder;
-        let extensions = &self.router.extensions;
-        let is_payload = *name == self.router.options.table_field_event_payload;
+        let mapping = &self.router.mapping;
+        let is_payload = *name == self.router.mapping.payload_column;
         let bound = |column, form| ShapedCell { column, form, is_text: *is_text, is_optional: *is_optional };
         if let Source::Json(field) = self.router.source(name)
             && !is_payload
@@ -64,9 +64,9 @@ impl ShapeBinder<'_, '_, '_> {
             return Ok(bound(document, Form::Field(field.clone())));
         }
         let (column, _) = self.finder.find(name, role)?;
-        let form = match Form::of(column.kind, extensions.shape.time_format.as_ref(), extensions.time_zone.as_ref()) {
+        let form = match Form::of(column.kind, mapping.shape.time_format.as_ref(), mapping.time_zone.as_ref()) {
             // The payload of a message only claims to have the type json.
-            Form::Json if extensions.input == Input::Messages => Form::Payload,
+            Form::Json if mapping.input == Input::Messages => Form::Payload,
             Form::Text if is_payload && matches!(column.kind, Kind::Text | Kind::Bytea | Kind::Other(_)) => {
                 Form::Payload
             }

@@ -1,80 +1,69 @@
-use super::{EmptyArrayBehavior, FieldNameAdjustment, InvalidOperation, Missing, NullBehavior, Options, Parsed};
+use super::{EmptyArrayBehavior, FieldNameAdjustment, Mapping, NullBehavior, Parsed};
+use crate::router::{InvalidOperation, Missing};
 use crate::router::{Placement, Router, Target};
 
-fn parsed(pairs: &[(&str, &str)]) -> Parsed<Options> {
-    Options::from_pairs(pairs.iter().copied()).unwrap()
+fn parsed(pairs: &[(&str, &str)]) -> Parsed<Mapping> {
+    Mapping::from_pairs(pairs.iter().copied()).unwrap()
 }
 
 fn errors(pairs: &[(&str, &str)]) -> Vec<String> {
-    Options::from_pairs(pairs.iter().copied()).unwrap_err().iter().map(ToString::to_string).collect()
+    Mapping::from_pairs(pairs.iter().copied()).unwrap_err().iter().map(ToString::to_string).collect()
 }
 
 #[test]
 fn defaults_match_debezium() {
-    assert_eq!(parsed(&[]), Parsed { options: Options::default(), warnings: vec![] });
+    assert_eq!(parsed(&[]), Parsed { options: Mapping::default(), warnings: vec![] });
 }
 
 #[test]
 fn every_option_sets_its_own_field() {
     let placement = Placement { column: "type".to_owned(), target: Target::Header("type".into()) };
-    let default = Options::default;
+    let default = Mapping::default;
     let cases = [
-        (
-            ("table.op.invalid.behavior", " ERROR "),
-            Options { table_op_invalid_behavior: InvalidOperation::Error, ..default() },
-        ),
-        (("table.field.event.id", "x"), Options { table_field_event_id: "x".into(), ..default() }),
-        (("table.field.event.key", "x"), Options { table_field_event_key: "x".into(), ..default() }),
-        (("table.field.event.type", "x"), Options { table_field_event_type: "x".into(), ..default() }),
-        (("table.field.event.payload", "x"), Options { table_field_event_payload: "x".into(), ..default() }),
-        (("table.field.event.timestamp", "x"), Options { table_field_event_timestamp: Some("x".into()), ..default() }),
-        (
-            ("table.fields.additional.placement", "type:header"),
-            Options { table_fields_additional_placement: vec![placement], ..default() },
-        ),
-        (
-            ("table.field.additional.missing", "ignore"),
-            Options { table_field_additional_missing: Missing::Ignore, ..default() },
-        ),
-        (
-            ("table.field.event.schema.version", "x"),
-            Options { table_field_event_schema_version: Some("x".into()), ..default() },
-        ),
-        (("table.expand.json.payload", "True"), Options { table_expand_json_payload: true, ..default() }),
+        (("table.op.invalid.behavior", " ERROR "), Mapping { on_update: InvalidOperation::Error, ..default() }),
+        (("table.field.event.id", "x"), Mapping { id_column: "x".into(), ..default() }),
+        (("table.field.event.key", "x"), Mapping { key_column: "x".into(), ..default() }),
+        (("table.field.event.type", "x"), Mapping { unread_type_column: "x".into(), ..default() }),
+        (("table.field.event.payload", "x"), Mapping { payload_column: "x".into(), ..default() }),
+        (("table.field.event.timestamp", "x"), Mapping { timestamp_column: Some("x".into()), ..default() }),
+        (("table.fields.additional.placement", "type:header"), Mapping { placements: vec![placement], ..default() }),
+        (("table.field.additional.missing", "ignore"), Mapping { on_missing_placement: Missing::Ignore, ..default() }),
+        (("table.field.event.schema.version", "x"), Mapping { schema_version_column: Some("x".into()), ..default() }),
+        (("table.expand.json.payload", "True"), Mapping { expands_payload: true, ..default() }),
         (
             ("table.json.payload.null.behavior", "optional_bytes"),
-            Options { table_json_payload_null_behavior: NullBehavior::OptionalBytes, ..default() },
+            Mapping { expanded_nulls: NullBehavior::OptionalBytes, ..default() },
         ),
         (
             ("table.json.payload.empty.array.behavior", "OPTIONAL_STRING"),
-            Options { table_json_payload_empty_array_behavior: EmptyArrayBehavior::OptionalString, ..default() },
+            Mapping { expanded_empty_arrays: EmptyArrayBehavior::OptionalString, ..default() },
         ),
         (
             ("field.name.adjustment.mode", "avro_unicode"),
-            Options { field_name_adjustment_mode: FieldNameAdjustment::AvroUnicode, ..default() },
+            Mapping { expanded_names: FieldNameAdjustment::AvroUnicode, ..default() },
         ),
-        (("route.by.field", "x"), Options { route_by_field: "x".into(), ..default() }),
-        (("route.topic.regex", " x\t"), Options { route_topic_regex: "x".into(), ..default() }),
-        (("route.topic.replacement", "x"), Options { route_topic_replacement: "x".into(), ..default() }),
-        (("route.tombstone.on.empty.payload", "true"), Options { route_tombstone_on_empty_payload: true, ..default() }),
-        (("tracing.span.context.field", "x"), Options { tracing_span_context_field: "x".into(), ..default() }),
-        (("tracing.operation.name", "x"), Options { tracing_operation_name: "x".into(), ..default() }),
-        (("tracing.with.context.field.only", "false"), Options { tracing_with_context_field_only: false, ..default() }),
+        (("route.by.field", "x"), Mapping { route_column: "x".into(), ..default() }),
+        (("route.topic.regex", " x\t"), Mapping { route_regex: "x".into(), ..default() }),
+        (("route.topic.replacement", "x"), Mapping { topic_replacement: "x".into(), ..default() }),
+        (("route.tombstone.on.empty.payload", "true"), Mapping { empty_payload_is_tombstone: true, ..default() }),
+        (("tracing.span.context.field", "x"), Mapping { span_context_column: "x".into(), ..default() }),
+        (("tracing.operation.name", "x"), Mapping { span_name: "x".into(), ..default() }),
+        (("tracing.with.context.field.only", "false"), Mapping { traces_only_with_context: false, ..default() }),
     ];
     let names: Vec<&str> = cases.iter().map(|case| case.0.0).collect();
-    let known: Vec<&str> = Options::known().iter().map(|option| option.name).collect();
+    let known: Vec<&str> = Mapping::known().iter().map(|option| option.name).collect();
     assert_eq!(names, known);
     for (pair, expected) in cases {
         assert_eq!(parsed(&[pair]).options, expected, "{pair:?}");
-        assert_ne!(expected, Options::default(), "{pair:?}");
+        assert_ne!(expected, Mapping::default(), "{pair:?}");
     }
 }
 
 #[test]
 fn documented_defaults_match_actual_defaults() {
-    for option in Options::known() {
+    for option in Mapping::known() {
         if let Some(default) = option.default {
-            assert_eq!(parsed(&[(option.name, default)]).options, Options::default(), "{}", option.name);
+            assert_eq!(parsed(&[(option.name, default)]).options, Mapping::default(), "{}", option.name);
         }
         assert!(option.doc.trim_end_matches(')').ends_with('.') && !option.doc.contains("  "), "{}", option.name);
     }
@@ -126,7 +115,7 @@ fn accepts_deprecated_error_on_missing_with_warning() {
     let former = "table.fields.additional.error.on.missing";
     for (value, expected) in [("true", Missing::Error), ("FALSE", Missing::Ignore)] {
         let Parsed { options, warnings } = parsed(&[(former, value)]);
-        assert_eq!(options.table_field_additional_missing, expected);
+        assert_eq!(options.on_missing_placement, expected);
         assert!(warnings[0].contains(former) && warnings[0].contains("table.field.additional.missing"));
     }
     assert!(errors(&[(former, "no")])[0].contains("\"no\" is not one of true, false"));
@@ -135,8 +124,8 @@ fn accepts_deprecated_error_on_missing_with_warning() {
 
 #[test]
 fn accepts_deprecated_names_and_warns_with_new_name() {
-    for former in Options::former() {
-        assert!(Options::known().iter().any(|option| option.name == former.now), "{}", former.now);
+    for former in Mapping::former() {
+        assert!(Mapping::known().iter().any(|option| option.name == former.now), "{}", former.now);
         let value = match former.name {
             "table.fields.additional.error.on.missing" => "false",
             "debezium.op.invalid.behavior" => "fatal",
@@ -145,7 +134,7 @@ fn accepts_deprecated_names_and_warns_with_new_name() {
         let Parsed { options, warnings } = parsed(&[(former.name, value)]);
         let now = parsed(&[(former.now, former.value(value).unwrap().as_str())]);
         assert_eq!(options, now.options, "{}", former.name);
-        assert_ne!(options, Options::default(), "{}", former.name);
+        assert_ne!(options, Mapping::default(), "{}", former.name);
         assert!(warnings.iter().any(|warning| warning.contains(former.name) && warning.contains(former.now)));
         let both = errors(&[(former.name, value), (former.now, &former.value(value).unwrap())]);
         assert!(both.len() == 1 && both[0].starts_with(former.name) && both[0].contains("remove"), "{both:?}");
@@ -203,11 +192,11 @@ fn reports_all_conflicting_options_at_once() {
 
 #[test]
 fn router_rejects_empty_column_names() {
-    let options = Options {
-        table_field_event_id: String::new(),
-        table_field_event_timestamp: Some(String::new()),
-        route_by_field: String::new(),
-        ..Options::default()
+    let options = Mapping {
+        id_column: String::new(),
+        timestamp_column: Some(String::new()),
+        route_column: String::new(),
+        ..Mapping::default()
     };
     let errors = Router::new(options).unwrap_err();
     let names: Vec<&str> = errors.iter().map(|error| error.option.as_ref()).collect();

@@ -6,74 +6,74 @@ use crate::router::placement::Placement;
 /// Debezium's default for `route.topic.regex`.
 pub(in crate::router) const DEFAULT_REGEX: &str = "(?<routedByValue>.*)";
 
-/// The router's options. Each field has Debezium's option name with `_` for `.`; [`Options::known`] documents them.
+/// The router's options. Each field has Debezium's option name with `_` for `.`; [`Mapping::known`] documents them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Options {
+pub struct Mapping {
     /// `table.op.invalid.behavior`: how to react when an outbox row is updated.
-    pub table_op_invalid_behavior: InvalidOperation,
+    pub on_update: InvalidOperation,
     /// `table.field.event.id`: the column for the `id` header.
-    pub table_field_event_id: String,
+    pub id_column: String,
     /// `table.field.event.key`: the column that becomes the key.
-    pub table_field_event_key: String,
+    pub key_column: String,
     /// `table.field.event.type`: defined by Debezium but never read.
-    pub table_field_event_type: String,
+    pub unread_type_column: String,
     /// `table.field.event.payload`: the column that becomes the value.
-    pub table_field_event_payload: String,
+    pub payload_column: String,
     /// `table.field.event.timestamp`: the column that becomes the timestamp. Defaults to the commit time.
-    pub table_field_event_timestamp: Option<String>,
+    pub timestamp_column: Option<String>,
     /// `table.fields.additional.placement`: additional columns and where they go, in order.
-    pub table_fields_additional_placement: Vec<Placement>,
+    pub placements: Vec<Placement>,
     /// `table.field.additional.missing`: what to do when an additional column does not exist.
-    pub table_field_additional_missing: Missing,
+    pub on_missing_placement: Missing,
     /// `table.field.event.schema.version`: the column that holds the version of the envelope's schema.
-    pub table_field_event_schema_version: Option<String>,
+    pub schema_version_column: Option<String>,
     /// `table.expand.json.payload`: whether a JSON payload is parsed into a struct.
-    pub table_expand_json_payload: bool,
+    pub expands_payload: bool,
     /// `table.json.payload.null.behavior`: how to treat nulls in an expanded payload.
-    pub table_json_payload_null_behavior: NullBehavior,
+    pub expanded_nulls: NullBehavior,
     /// `table.json.payload.empty.array.behavior`: how to treat empty arrays in an expanded payload.
-    pub table_json_payload_empty_array_behavior: EmptyArrayBehavior,
+    pub expanded_empty_arrays: EmptyArrayBehavior,
     /// `field.name.adjustment.mode`: how names are adjusted in an expanded payload.
-    pub field_name_adjustment_mode: FieldNameAdjustment,
+    pub expanded_names: FieldNameAdjustment,
     /// `route.by.field`: the column that selects the topic.
-    pub route_by_field: String,
+    pub route_column: String,
     /// `route.topic.regex`: the Java regular expression that the route column's value must match.
-    pub route_topic_regex: String,
+    pub route_regex: String,
     /// `route.topic.replacement`: the Java replacement string that turns a match into the topic name.
-    pub route_topic_replacement: String,
+    pub topic_replacement: String,
     /// `route.tombstone.on.empty.payload`: whether an empty payload becomes a tombstone.
-    pub route_tombstone_on_empty_payload: bool,
+    pub empty_payload_is_tombstone: bool,
     /// `tracing.span.context.field`: the column that holds the trace context.
-    pub tracing_span_context_field: String,
+    pub span_context_column: String,
     /// `tracing.operation.name`: the name of the span.
-    pub tracing_operation_name: String,
+    pub span_name: String,
     /// `tracing.with.context.field.only`: whether only rows with a context are traced.
-    pub tracing_with_context_field_only: bool,
+    pub traces_only_with_context: bool,
 }
 
-impl Default for Options {
+impl Default for Mapping {
     fn default() -> Self {
         Self {
-            table_op_invalid_behavior: InvalidOperation::Warn,
-            table_field_event_id: "id".to_owned(),
-            table_field_event_key: "aggregateid".to_owned(),
-            table_field_event_type: "type".to_owned(),
-            table_field_event_payload: "payload".to_owned(),
-            table_field_event_timestamp: None,
-            table_fields_additional_placement: Vec::new(),
-            table_field_additional_missing: Missing::Error,
-            table_field_event_schema_version: None,
-            table_expand_json_payload: false,
-            table_json_payload_null_behavior: NullBehavior::Ignore,
-            table_json_payload_empty_array_behavior: EmptyArrayBehavior::Ignore,
-            field_name_adjustment_mode: FieldNameAdjustment::None,
-            route_by_field: "aggregatetype".to_owned(),
-            route_topic_regex: DEFAULT_REGEX.to_owned(),
-            route_topic_replacement: "outbox.event.${routedByValue}".to_owned(),
-            route_tombstone_on_empty_payload: false,
-            tracing_span_context_field: "tracingspancontext".to_owned(),
-            tracing_operation_name: "debezium-read".to_owned(),
-            tracing_with_context_field_only: true,
+            on_update: InvalidOperation::Warn,
+            id_column: "id".to_owned(),
+            key_column: "aggregateid".to_owned(),
+            unread_type_column: "type".to_owned(),
+            payload_column: "payload".to_owned(),
+            timestamp_column: None,
+            placements: Vec::new(),
+            on_missing_placement: Missing::Error,
+            schema_version_column: None,
+            expands_payload: false,
+            expanded_nulls: NullBehavior::Ignore,
+            expanded_empty_arrays: EmptyArrayBehavior::Ignore,
+            expanded_names: FieldNameAdjustment::None,
+            route_column: "aggregatetype".to_owned(),
+            route_regex: DEFAULT_REGEX.to_owned(),
+            topic_replacement: "outbox.event.${routedByValue}".to_owned(),
+            empty_payload_is_tombstone: false,
+            span_context_column: "tracingspancontext".to_owned(),
+            span_name: "debezium-read".to_owned(),
+            traces_only_with_context: true,
         }
     }
 }

@@ -64,7 +64,7 @@ fn each_route_and_version_has_its_own_schema() {
         let frame: Bytes = row.iter().filter_map(|field| field.2).collect::<String>().into();
         let cells: Vec<Cell<'_>> =
             row.iter().map(|field| field.2.map_or(Cell::Null, |text| Cell::Text(text.as_bytes()))).collect();
-        let Routed::Record(record) = router.route(&mut binding, &event(&cells, &frame)).unwrap();
+        let record = router.route(&mut binding, &event(&cells, &frame)).unwrap();
         let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
         let (_, name) = value.split_once(r#""optional":false,"name":"#).unwrap();
         name.split_once("},").unwrap().0.to_owned()
@@ -79,13 +79,13 @@ fn each_route_and_version_has_its_own_schema() {
 
 #[test]
 fn envelope_schemas_require_topic_prefix() {
-    let options = || Options::from_pairs([(PLACEMENT, "type:envelope")]).unwrap().options;
+    let options = || Mapping::from_pairs([(PLACEMENT, "type:envelope")]).unwrap().options;
     let connect = connect::Options::from_pairs([("value.converter", "JsonConverter")]).unwrap().options;
     let connector = Connector::new(connect, "run").unwrap();
     let errors = Router::of_connector(options(), connector.clone()).unwrap_err();
     assert!(errors[0].to_string().contains("topic.prefix"), "{errors:?}");
     assert!(
-        Router::of_connector(Options::default(), connector).is_ok(),
+        Router::of_connector(Mapping::default(), connector).is_ok(),
         "a payload without an envelope has no schema name"
     );
 }

@@ -104,7 +104,7 @@ fn unchanged_or_binary_cell_error_names_the_column() {
                 router.route(&mut router.bind(&relation(&row), &Description::default()), &event(&cells, &frame));
             match (*name, result) {
                 ("type", result) => assert!(result.is_ok(), "unused columns are not checked"),
-                (name, result) => assert!(result.unwrap_err().reason.contains(&format!("\"{name}\""))),
+                (name, result) => assert!(result.unwrap_err().into_rejection().reason.contains(&format!("\"{name}\""))),
             }
         }
     }
@@ -118,7 +118,7 @@ fn wrong_column_count_fails_the_row() {
     let mut binding = router.bind(&relation(&row), &Description::default());
     for width in [0, 4, 6] {
         let cells = vec![Cell::Text(&frame); width];
-        let reason = router.route(&mut binding, &event(&cells, &frame)).unwrap_err().reason;
+        let reason = router.route(&mut binding, &event(&cells, &frame)).unwrap_err().into_rejection().reason;
         assert!(reason.contains(&format!("{width} values")) && reason.contains("5 columns"), "{reason}");
     }
 }
@@ -130,10 +130,11 @@ fn invalid_utf8_is_accepted_except_as_route() {
     let frame = Bytes::from_static(&[b'1', 0xFF]);
     let mut binding = router.bind(&relation(&row), &Description::default());
     let (good, bad) = (Cell::Text(&frame[..1]), Cell::Text(&frame[1..]));
-    let Routed::Record(record) = router.route(&mut binding, &event(&[bad, good, bad, bad, bad], &frame)).unwrap();
+    let record = router.route(&mut binding, &event(&[bad, good, bad, bad, bad], &frame)).unwrap();
     assert_eq!(record.value.as_deref(), Some(&[0xFF][..]));
     assert_eq!(record.key.as_deref(), Some(&[0xFF][..]));
-    let reason = router.route(&mut binding, &event(&[good, bad, good, good, good], &frame)).unwrap_err().reason;
+    let reason =
+        router.route(&mut binding, &event(&[good, bad, good, good, good], &frame)).unwrap_err().into_rejection().reason;
     assert!(reason.contains("\"aggregatetype\"") && reason.contains("UTF-8"));
 }
 
@@ -211,7 +212,7 @@ proptest! {
             ("table.fields.additional.placement", "part:partition,aggregateid:header"),
         ]);
         let mut binding = router.bind(&relation(&fields), &Description::default());
-        if let Ok(Routed::Record(record)) = router.route(&mut binding, &event(&tuple, &frame)) {
+        if let Ok(record) = router.route(&mut binding, &event(&tuple, &frame)) {
             for (index, part) in [(2, &record.key), (3, &record.value), (2, &record.headers[1].value)] {
                 let (type_id, input) = &cells[index];
                 // Other types are converted, as the recorded cases show: a numeric becomes a struct, for example.

@@ -1,15 +1,14 @@
 //! Tests of the features that Debezium's router does not have.
 
 use super::*;
-use crate::router::Extensions;
 
-fn extended(options: Pairs<'_>, extensions: Extensions, row: &[Field<'_>]) -> Result<Record, RowError> {
-    route_with(&router(options).with_extensions(extensions).unwrap(), &Description::default(), row)
+fn extended(mapping: Mapping, row: &[Field<'_>]) -> Result<Record, RowError> {
+    route_with(&Router::new(mapping).unwrap(), &Description::default(), row)
 }
 
 fn with_headers(type_id: u32, text: Option<&str>) -> Result<Record, RowError> {
-    let extensions = Extensions { headers_column: Some("headers".to_owned()), ..Extensions::default() };
-    extended(&[], extensions, &order_with(&[("headers", type_id, text)]))
+    let extensions = Mapping { headers_column: Some("headers".to_owned()), ..Mapping::default() };
+    extended(extensions, &order_with(&[("headers", type_id, text)]))
 }
 
 #[test]
@@ -25,17 +24,17 @@ fn members_become_headers_but_cannot_replace_the_id() {
 
 #[test]
 fn members_cannot_replace_a_configured_header() {
-    let extensions = Extensions {
+    let options = [("table.fields.additional.placement", "kind:header:eventType")];
+    let extensions = Mapping {
         headers_column: Some("headers".to_owned()),
         constant_headers: vec![("source".to_owned(), "shop".to_owned())],
-        ..Extensions::default()
+        ..mapping(&options)
     };
     let copied = r#"{"eventType": "Old", "eventtype": "Old", "source": "billing", "tenant": "acme",
                      "walpost-unique-id public.outbox 1": null}"#;
-    let options = [("table.fields.additional.placement", "kind:header:eventType")];
     let row = order_with(&[("kind", TEXT, Some("New")), ("headers", JSONB, Some(copied))]);
     let expected = [("id", Some(U)), ("eventType", Some("New")), ("tenant", Some("acme")), ("source", Some("shop"))];
-    assert_eq!(headers(&extended(&options, extensions, &row).unwrap()), expected);
+    assert_eq!(headers(&extended(extensions, &row).unwrap()), expected);
 }
 
 #[test]
@@ -60,8 +59,8 @@ fn fixed_topic_needs_no_route_column() {
 #[test]
 fn baggage_is_passed_on_only_on_request() {
     let baggage = |trace_baggage: bool, text: &str| {
-        let extensions = Extensions { trace_column: Some("trace".to_owned()), trace_baggage, ..Extensions::default() };
-        let record = extended(&[], extensions, &order_with(&[("trace", TEXT, Some(text))])).unwrap();
+        let extensions = Mapping { trace_column: Some("trace".to_owned()), trace_baggage, ..Mapping::default() };
+        let record = extended(extensions, &order_with(&[("trace", TEXT, Some(text))])).unwrap();
         headers(&record).iter().find(|(name, _)| *name == "baggage").and_then(|(_, value)| value.map(str::to_owned))
     };
     for text in [r#"{"baggage": "a=b,c=d"}"#, "#now\nbaggage=a\\=b,c\\=d\n", r#""baggage=a=b,c=d""#] {
@@ -77,8 +76,8 @@ fn baggage_is_passed_on_only_on_request() {
 #[test]
 fn schema_reaches_the_topic_and_a_header() {
     let options = [("route.topic.replacement", "${schema}.${routedByValue}")];
-    let extensions = Extensions { schema_header: Some("tenant".to_owned()), ..Extensions::default() };
-    let record = extended(&options, extensions, &ORDER).unwrap();
+    let extensions = Mapping { schema_header: Some("tenant".to_owned()), ..mapping(&options) };
+    let record = extended(extensions, &ORDER).unwrap();
     assert_eq!((&*record.topic, headers(&record)), ("shop.Order", vec![("id", Some(U)), ("tenant", Some("shop"))]));
     assert_eq!(router(&[("route.topic.replacement", "${schema}")]).only_topic(), None);
     let group = [("route.topic.regex", "(?<schema>.)(.*)"), ("route.topic.replacement", "${schema}")];
@@ -87,14 +86,14 @@ fn schema_reaches_the_topic_and_a_header() {
 
 #[test]
 fn regex_router_renames_only_matching_topics() {
-    let renaming = |regex: &str, replacement: &str| Extensions {
+    let renaming = |options: Pairs<'_>, regex: &str, replacement: &str| Mapping {
         regex_router: Some((regex.to_owned(), replacement.to_owned())),
-        ..Extensions::default()
+        ..mapping(options)
     };
-    let topic = |options: Pairs<'_>, regex| extended(options, renaming(regex, "new.$1"), &ORDER).unwrap().topic;
+    let topic = |options: Pairs<'_>, regex| extended(renaming(options, regex, "new.$1"), &ORDER).unwrap().topic;
     assert_eq!(&*topic(&[], r"outbox\.event\.(.*)"), "new.Order");
     assert_eq!(&*topic(&[], "event(.*)"), "outbox.event.Order");
     assert_eq!(&*topic(&[("route.topic.replacement", "all")], "(.*)"), "new.all");
-    assert_eq!(router(&[]).with_extensions(renaming("(", "")).unwrap_err().option, "regex");
-    assert_eq!(router(&[]).with_extensions(renaming(".*", "$1")).unwrap_err().option, "replacement");
+    assert_eq!(Router::new(renaming(&[], "(", "")).unwrap_err()[0].option, "regex");
+    assert_eq!(Router::new(renaming(&[], ".*", "$1")).unwrap_err()[0].option, "replacement");
 }

@@ -7,7 +7,7 @@ use proptest::test_runner::{Config, RngSeed};
 use serde_json::{Map, Value, json};
 
 use super::*;
-use crate::router::Extensions;
+use crate::router::OrderScope;
 use crate::router::json_field::JsonField;
 use crate::router::shape::{Placeholder, Shape, Template, TimeFormat, TimeFormatter};
 use crate::router::topic::RouteMapping;
@@ -35,8 +35,8 @@ fn shaped(shape: Shape) -> Router {
     let time_format = Some(TimeFormat::new(String::new(), Arc::new(Micros)));
     let part = JsonField { name: "part".to_owned(), column: "payload".to_owned(), steps: vec!["part".to_owned()] };
     let json_fields = Vec::from_iter(shape.names().contains(&"part").then_some(part));
-    let extensions = Extensions { shape: Shape { time_format, ..shape }, json_fields, ..Extensions::default() };
-    router(&[]).with_extensions(extensions).unwrap()
+    let mapping = Mapping { shape: Shape { time_format, ..shape }, json_fields, ..Mapping::default() };
+    Router::new(mapping).unwrap()
 }
 
 fn body(pairs: Pairs<'_>, merges_payload: bool, changes: &[Field<'_>]) -> Result<Option<String>, String> {
@@ -110,8 +110,7 @@ fn a_json_field_keeps_its_type_and_null_gives_no_header() {
 }
 
 fn mapped(topic: &str, route_mapping: RouteMapping) -> Router {
-    let extensions = Extensions { route_mapping, ..Extensions::default() };
-    router(&[("route.topic.replacement", topic)]).with_extensions(extensions).unwrap()
+    Router::new(Mapping { route_mapping, ..mapping(&[("route.topic.replacement", topic)]) }).unwrap()
 }
 
 fn topic_of(router: &Router, route: &str) -> Result<String, String> {
@@ -130,16 +129,18 @@ fn routes_that_share_a_topic_keep_their_order() {
     assert_eq!(["a", "b c", "x"].map(|route| topic_of(&with_default, route).unwrap()), ["shared", "shared", "own"]);
     assert!(with_default.only_topic().is_none() && with_default.required_columns().contains(&"aggregatetype"));
     assert!(keeps_order(&with_default, "a", "b c") && keeps_order(&with_default, "d", "x"));
-    assert!(!keeps_order(&with_default, "a", "d") && !with_default.has_independent_routes());
+    assert!(!keeps_order(&with_default, "a", "d") && with_default.order_scope() == OrderScope::Topic);
 
     let closed = mapped("${routedByValue}", RouteMapping { rejects_unlisted: true, ..table });
     assert!(topic_of(&closed, "x").unwrap_err().starts_with("[route_unlisted]"));
-    assert!(keeps_order(&closed, "x", "a") && keeps_order(&closed, "a", "x") && closed.parks_together("own", "a"));
+    assert!(
+        keeps_order(&closed, "x", "a") && keeps_order(&closed, "a", "x") && closed.order_scope() == OrderScope::Key
+    );
 
     let lowered = mapped("Shop.${routedByValue}", RouteMapping { lowers_case: true, ..RouteMapping::default() });
     assert_eq!(topic_of(&lowered, "OrderLine").unwrap(), "Shop.orderline");
     assert!(keeps_order(&lowered, "Order", "ORDER") && !keeps_order(&lowered, "Order", "Line"));
-    assert!(!lowered.has_independent_routes());
+    assert!(lowered.order_scope() == OrderScope::Topic);
 }
 
 fn any_json() -> impl Strategy<Value = Value> {

@@ -18,7 +18,7 @@ use crate::protocol::pgoutput::{Cell, Column, Insert, Message, Relation, Tuple};
 use crate::record::Record;
 use crate::router::event::Event;
 use crate::router::outbox::Outbox;
-use crate::router::{Binding, Routed, Target};
+use crate::router::{Binding, Target};
 use crate::table::description::Description;
 use crate::time::Timestamp;
 use crate::util::json_object::{MAX_MEMBERS, Member, members};
@@ -42,7 +42,7 @@ impl MessageRouter {
         let mut columns: Vec<(String, bool)> = Vec::new();
         for name in required.iter().copied().chain(router.optional_columns()) {
             if columns.iter().all(|(known, _)| known != name) {
-                let optional = [&router.extensions().headers_column, &router.extensions().trace_column];
+                let optional = [&router.mapping().headers_column, &router.mapping().trace_column];
                 let is_optional = optional.iter().any(|column| column.as_deref() == Some(name));
                 columns.push((name.to_owned(), required.contains(&name) && !is_optional));
             }
@@ -69,8 +69,8 @@ impl MessageRouter {
     ) -> (Result<Record, RouteError>, WalRow) {
         let parsed = members(content);
         let found = parsed.as_deref().unwrap_or_default();
-        let options = outbox.router.options();
-        let stored = [&options.table_field_event_id, &options.route_by_field, &options.table_field_event_key];
+        let mapping = outbox.router.mapping();
+        let stored = [&mapping.id_column, &mapping.route_column, &mapping.key_column];
         let stored = stored.into_iter().map(|name| outbox.router.source(name).column());
         let stored = stored.map(|name| name.and_then(|name| cell(found, name)).unwrap_or(Cell::Null));
         let new = Tuple { cells: stored.chain([Cell::Text(content)]).collect() };
@@ -78,7 +78,7 @@ impl MessageRouter {
         let row = WalRow { head: Arc::clone(&self.layout), commit_time, insert };
         let record = self.cells(outbox, parsed.as_deref()).map_err(RouteError::from).and_then(|cells| {
             let event = Event { identity, commit_time, cells: &cells, frame };
-            outbox.router.try_route(&mut self.binding, &event).map(|Routed::Record(record)| record)
+            outbox.router.route(&mut self.binding, &event)
         });
         (record, row)
     }
@@ -105,14 +105,14 @@ fn cell<'a>(members: &'a [Member<'_>], name: &str) -> Option<Cell<'a>> {
 
 /// Returns the column type that a member stands for, which depends on its role.
 fn type_of(name: &str, outbox: &Outbox) -> u32 {
-    let options = outbox.router.options();
-    let mut placements = options.table_fields_additional_placement.iter();
+    let mapping = outbox.router.mapping();
+    let mut placements = mapping.placements.iter();
     let is_partition = placements.any(|placed| placed.column == name && matches!(placed.target, Target::Partition));
-    if name == options.table_field_event_payload {
+    if name == mapping.payload_column {
         oid::JSON
-    } else if options.table_field_event_timestamp.as_deref() == Some(name) {
+    } else if mapping.timestamp_column.as_deref() == Some(name) {
         oid::INT8
-    } else if is_partition || options.table_field_event_schema_version.as_deref() == Some(name) {
+    } else if is_partition || mapping.schema_version_column.as_deref() == Some(name) {
         oid::INT4
     } else {
         oid::TEXT

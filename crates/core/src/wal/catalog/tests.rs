@@ -6,14 +6,14 @@ use crate::dlq::{Cause, Row};
 use crate::position::{Identity, Timeline};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Cell, Insert, Tuple};
-use crate::router::{Options, Router};
+use crate::router::{Mapping, Router};
 use crate::table::description::{ColumnDescription, TypeDescription, TypeKind};
 use crate::time::Timestamp;
 
 fn catalog(tables: &[(&str, &str)]) -> Catalog {
     let outbox = |(schema, table): &(&str, &str)| Outbox {
         table: TableName { schema: (*schema).to_owned(), table: (*table).to_owned() },
-        router: Router::new(Options::default()).unwrap(),
+        router: Router::new(Mapping::default()).unwrap(),
     };
     Catalog::new(Arc::from(tables.iter().map(outbox).collect::<Vec<_>>()))
 }
@@ -110,7 +110,7 @@ fn published_payload(catalog: &mut Catalog, described: &Description, type_id: u3
     let identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal: 0 };
     let (commit_time, frame) = (Timestamp::default(), Bytes::new());
     let routed = outbox.router.route(binding, &Event { identity, commit_time, cells: &cells, frame: &frame });
-    let Routed::Record(record) = routed.unwrap();
+    let record = routed.unwrap();
     record.value.unwrap().to_vec()
 }
 
@@ -196,7 +196,7 @@ fn described(names: &[&str]) -> Description {
 }
 
 fn routing_to(replacement: &str) -> Catalog {
-    let router = Router::new(Options { route_topic_replacement: replacement.to_owned(), ..Options::default() });
+    let router = Router::new(Mapping { topic_replacement: replacement.to_owned(), ..Mapping::default() });
     let table = TableName { schema: "public".to_owned(), table: "outbox".to_owned() };
     Catalog::new(Arc::from([Outbox { table, router: router.unwrap() }]))
 }
@@ -233,7 +233,14 @@ fn reroute_falls_back_to_the_stored_record() {
         assert_eq!(catalog.reroute(&make_dead_letter(Some(was.clone())), description), Ok(was.clone()), "{what}");
     }
     assert!(
-        nothing.reroute(&dead_letter(None), &current).unwrap_err().reason.contains("no longer a configured outbox")
+        nothing
+            .reroute(&dead_letter(None), &current)
+            .unwrap_err()
+            .into_rejection()
+            .reason
+            .contains("no longer a configured outbox")
     );
-    assert!(now.reroute(&damaged(None), &current).unwrap_err().reason.contains("cannot parse the row"));
+    assert!(
+        now.reroute(&damaged(None), &current).unwrap_err().into_rejection().reason.contains("cannot parse the row")
+    );
 }

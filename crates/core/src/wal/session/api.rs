@@ -6,6 +6,8 @@ use std::time::Duration;
 use super::{Bisection, Notice, SessionError, TransactionLimits};
 #[cfg(doc)]
 use super::{Session, Start};
+use crate::delivery::attempts::RetryLimits;
+use crate::delivery::throttle::RateLimit;
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Policy};
 use crate::port::Ticket;
@@ -14,6 +16,7 @@ use crate::protocol::frame::StatusUpdate;
 use crate::protocol::lsn::Lsn;
 use crate::record::Record;
 use crate::table::TableName;
+use crate::table::name_lookup::{NameRequest, Rename};
 use crate::time::Timestamp;
 use crate::wal::feedback;
 
@@ -39,9 +42,22 @@ pub struct Settings {
     pub stop_at: Option<Lsn>,
     /// If set, turns on exactly-once mode: the sink commits records and the checkpoint in one transaction, and
     /// [`Action::Commit`] replaces [`Action::Checkpoint`].
-    pub grouping: Option<TransactionLimits>,
+    pub transactions: Option<TransactionLimits>,
     /// How to handle rows that cannot be published.
-    pub poison: Policy,
+    pub dlq_policy: Policy,
+    /// The most records and bytes to publish in a second.
+    pub rate_limit: RateLimit,
+    /// A rejected record is retried within these limits before the dead-letter policy applies.
+    pub retry_limits: RetryLimits,
+    /// Whether the sink isolates keys, so that a failure need not stop the other keys.
+    pub isolates_keys: bool,
+    /// Whether the session waits for a stop request at its last position, and replays dead letters meanwhile.
+    pub awaits_stop: bool,
+    /// Whether it looks up the current names of tables, with [`Action::LookUpName`].
+    pub follows_renames: bool,
+    /// An inventory of at most this many dead letters is cheap. For a larger DLQ, the session first asks only about
+    /// the keys that appear to be empty.
+    pub small_dlq: u64,
 }
 
 impl Default for Settings {
@@ -55,16 +71,22 @@ impl Default for Settings {
             silence_timeout: Duration::from_secs(60),
             drain_timeout: Duration::from_secs(10),
             stop_at: None,
-            grouping: None,
-            poison: Policy::default(),
+            transactions: None,
+            dlq_policy: Policy::default(),
+            rate_limit: RateLimit::default(),
+            retry_limits: RetryLimits::default(),
+            isolates_keys: false,
+            awaits_stop: false,
+            follows_renames: false,
+            small_dlq: 500,
         }
     }
 }
 
 /// An operation for the driver to perform.
 ///
-/// The driver must perform the DLQ actions (`SetAside`, `Conclude` and `TakeInventory`) in order. If one fails, it must
-/// discard the ones still queued and call [`Session::dlq_failed`]. In exactly-once mode, `SetAside` and `Conclude` go
+/// The driver must perform the DLQ actions (`DeadLetter`, `Conclude` and `TakeInventory`) in order. If one fails, it must
+/// discard the ones still queued and call [`Session::dlq_failed`]. In exactly-once mode, `DeadLetter` and `Conclude` go
 /// to the sink, and the driver reports a refusal to [`Session::dlq_write_refused`].
 #[derive(Debug)]
 pub enum Action<'a> {
@@ -74,7 +96,7 @@ pub enum Action<'a> {
     /// [`Session::delivery_reported`].
     Publish(Ticket, &'a Record),
     /// Write the dead letter to the DLQ store, then call [`Session::dead_lettered`].
-    SetAside(Ticket, Box<DeadLetter>),
+    DeadLetter(Ticket, Box<DeadLetter>),
     /// Store the outcome of a marked dead letter, then call [`Session::concluded`].
     Conclude(DeadLetterId, Conclusion),
     /// Read the DLQ store's inventory, and pass it to [`Session::inventoried`].
@@ -82,6 +104,10 @@ pub enum Action<'a> {
     /// Describe the outbox with this OID and name, and pass the result to [`Session::described`]. The stream may be
     /// paused until then, so retry until it succeeds.
     Describe(u32, &'a TableName),
+    /// Read a table's current name, and pass it to [`Session::name_looked_up`]. The stream is paused until then.
+    LookUpName(NameRequest),
+    /// Log a change of name.
+    ReportRename(Rename),
     /// Reset the sink, and report the outcome to [`Session::sink_reset`].
     ResetSink,
     /// Save a checkpoint, then call [`Session::checkpointed`] or [`Session::checkpoint_failed`].
@@ -104,12 +130,12 @@ pub struct End {
     pub position: Lsn,
     /// The commit time of the last transaction before the position, in case the checkpoint store does not have it.
     pub commit_time: Option<Timestamp>,
-    /// The value for the next session's [`Start::first_owed`].
-    pub first_owed: Option<Identity>,
+    /// The value for the next session's [`Start::first_pending`].
+    pub first_pending: Option<Identity>,
     /// The value for the next session's [`Start::settled_ahead`].
     pub settled_ahead: Arc<[Identity]>,
-    /// The value for the next session's [`Start::lessons`].
-    pub lessons: Box<Bisection>,
+    /// The value for the next session's [`Start::bisection`].
+    pub bisection: Box<Bisection>,
     /// The value for the next session's [`Start::first_ticket`].
     pub next_ticket: Ticket,
     /// The number of rows that were read but not settled. The next session publishes them.
@@ -117,7 +143,7 @@ pub struct End {
     /// The number of settled rows that no confirmed checkpoint covers. A restarted process publishes them again.
     pub unsaved: u64,
     /// The number of records still in flight.
-    pub out: usize,
+    pub in_flight: usize,
     /// Whether the sink must be reset before the next session, because it still has records or has not been reset since
     /// a failure.
     pub needs_reset: bool,
@@ -130,7 +156,7 @@ impl End {
     /// first one that is not fully settled.
     #[must_use]
     pub fn is_within_transaction(&self) -> bool {
-        self.first_owed.is_some_and(|first| first.ordinal > 0) || !self.settled_ahead.is_empty()
+        self.first_pending.is_some_and(|first| first.ordinal > 0) || !self.settled_ahead.is_empty()
     }
 }
 

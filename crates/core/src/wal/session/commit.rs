@@ -46,7 +46,7 @@ impl Session {
             DlqCommand::Write(ticket, cause) => {
                 let dead_letter = Box::new(self.dispatcher.dead_letter(ticket, cause)?);
                 let weight = dead_letter.weight();
-                (Action::SetAside(ticket, dead_letter), weight)
+                (Action::DeadLetter(ticket, dead_letter), weight)
             }
             DlqCommand::Conclude(id, conclusion) => (Action::Conclude(id, conclusion), Record::OVERHEAD),
             DlqCommand::TakeInventory => return Some(Action::TakeInventory),

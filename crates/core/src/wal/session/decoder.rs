@@ -17,13 +17,12 @@ use crate::diagnostics::route_error::{PendingSchema, RouteError};
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{DeadLetter, OnBadRow, WalRow, deferral};
 use crate::position::{Identity, SettledRows, Timeline};
-use crate::problem::Diagnostic;
+use crate::problem::Problem;
 use crate::problem::hint::command;
 use crate::protocol::frame::{Keepalive, XLogData};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Begin, Commit, Insert, LogicalMessage, Message};
 use crate::record::Record;
-use crate::router::Routed;
 use crate::router::event::Event;
 use crate::router::outbox::Outboxes;
 use crate::table::TableName;
@@ -45,7 +44,7 @@ pub(super) struct Decoder {
     /// Set until the stream has reached the start position and passed the check.
     divergence_check: Option<DivergenceCheck>,
     on_bad_row: OnBadRow,
-    /// See [`Start::first_owed`]. Cleared when its transaction is complete.
+    /// See [`Start::first_pending`]. Cleared when its transaction is complete.
     first_pending: Option<Identity>,
     /// See [`Start::settled_ahead`].
     settled_ahead: Arc<[Identity]>,
@@ -102,7 +101,7 @@ impl Decoder {
             divergence_check: DivergenceCheck::of(start),
             on_bad_row,
             // On another timeline, the same LSN can hold another transaction.
-            first_pending: start.first_owed.filter(|first| first.timeline == start.timeline),
+            first_pending: start.first_pending.filter(|first| first.timeline == start.timeline),
             settled_ahead: Arc::clone(&start.settled_ahead),
             settled_rows: start.settled_rows,
             open: None,
@@ -224,7 +223,7 @@ impl Decoder {
 
     /// Routes a dead letter's row with the current configuration. See [`Catalog::reroute`].
     pub(super) fn reroute(&self, dead_letter: &DeadLetter, description: &Description) -> Result<Record, RouteError> {
-        self.catalog.try_reroute(dead_letter, description)
+        self.catalog.reroute(dead_letter, description)
     }
 
     pub(super) fn received(&self) -> Lsn {
@@ -418,14 +417,14 @@ impl Decoder {
             return Ok(None);
         }
         let event = Event { identity, commit_time: open.commit_time, cells: &insert.new.cells, frame: &frame.data };
-        let mut routed = outbox.router.try_route(binding, &event);
+        let mut routed = outbox.router.route(binding, &event);
         if routed.is_ok()
             && let Err(error) = binding.reject_scheduled(&event, frame.server_time)
         {
             routed = Err(error.into());
         }
         let made = match routed {
-            Ok(Routed::Record(record)) => {
+            Ok(record) => {
                 self.traffic.count(&outbox.table, &record);
                 for column in binding.checks.lossy_columns(event.cells, event.frame) {
                     *self.lossy_values.entry((outbox.table.clone(), Arc::clone(column))).or_default() += 1;
@@ -468,7 +467,7 @@ impl Decoder {
                 Err(RouteError::Pending(pending)) => return Ok(self.wait_for_schema(&pending, frame)),
                 Err(RouteError::Filtered) => self.counters.dropped += 1,
                 made => {
-                    let made = made.map_err(RouteError::into_released);
+                    let made = made.map_err(RouteError::into_rejection);
                     self.count_event(identity, made.as_ref().err(), &row)?;
                     if let Ok(record) = &made {
                         self.traffic.count(&row.head.table, record);
@@ -515,7 +514,7 @@ impl Decoder {
             self.counters.dropped += 1;
             return Ok(None);
         }
-        let failure = Diagnostic::new(codes::MESSAGE_NOT_TRANSACTIONAL, "the message is not transactional")
+        let failure = Problem::new(codes::MESSAGE_NOT_TRANSACTIONAL, "the message is not transactional")
             .cause("its transaction may have rolled back")
             .hint("pass true as the first argument of pg_logical_emit_message, and replay it only if it has committed");
         let error = RowError::new(failure.to_string());

@@ -6,23 +6,20 @@ use crate::dlq::ParkingKey;
 use crate::port::Ticket;
 
 impl Session {
-    /// Unstable. Returns whether a record is the replay of a deferred row.
-    #[doc(hidden)]
+    /// Returns whether a record is the replay of a deferred row.
     #[must_use]
     pub fn is_probe(&self, ticket: Ticket) -> bool {
         let replay = self.dispatcher.ledger.item(ticket).and_then(Item::replay_id);
         replay.is_some_and(|id| self.dispatcher.dlq.is_probe(id))
     }
 
-    /// Unstable. Call this at an [`Action::TakeInventory`](super::Action::TakeInventory). If the store finds the
+    /// Call this at an [`Action::TakeInventory`](super::Action::TakeInventory). If the store finds the
     /// returned keys empty, the driver may answer with [`unparked`](Self::unparked) instead.
-    #[doc(hidden)]
     pub fn take_emptied_keys(&mut self) -> Option<Vec<ParkingKey>> {
-        self.dispatcher.dlq.take_emptied_keys(self.small_dlq)
+        self.dispatcher.dlq.take_emptied_keys(self.settings.small_dlq)
     }
 
-    /// Unstable. Reports that those keys have no open dead letter.
-    #[doc(hidden)]
+    /// Reports that those keys have no open dead letter.
     pub fn unparked(&mut self, keys: Vec<ParkingKey>) {
         self.dispatcher.dlq.unparked(keys);
     }

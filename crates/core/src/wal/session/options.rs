@@ -1,4 +1,4 @@
-//! Unstable. What the released [`Settings`](super::Settings) and [`Action`](super::Action) cannot hold.
+//! What the released [`Settings`](super::Settings) and [`Action`](super::Action) cannot hold.
 
 use crate::delivery::attempts::RetryLimits;
 use crate::delivery::throttle::RateLimit;

@@ -12,7 +12,6 @@ use crate::table::TableName;
 
 /// Why a frame could not be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SessionError {
     /// The driver passed a frame while [`Session::wants_frames`](super::Session::wants_frames) was false.
     #[error("[unexpected] the session received a frame while it was paused")]
@@ -54,7 +53,6 @@ pub enum SessionError {
 
 /// A violation of the replication protocol by the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ProtocolError {
     /// BEGIN within a transaction.
     #[error("BEGIN of {next} inside transaction {open}")]
@@ -121,7 +119,7 @@ pub struct Counters {
     /// The rows among `events` that could not be routed.
     pub bad_rows: u64,
     /// Rows that failed and went to the DLQ.
-    pub set_aside: u64,
+    pub failed: u64,
     /// Rows that went to the DLQ because an earlier row with their key is there.
     pub parked: u64,
     /// Replays that succeeded.

@@ -65,8 +65,7 @@ impl Session {
         }
     }
 
-    /// Unstable. Ends the session immediately, because the sink can begin no further transaction until it is reopened.
-    #[doc(hidden)]
+    /// Ends the session immediately, because the sink can begin no further transaction until it is reopened.
     pub fn sink_closed(&mut self, now: Moment) {
         let reason = "[transaction_commit_repeated] a request to commit may have been sent twice, so the Kafka \
                       producer needs a new epoch";
@@ -200,16 +199,16 @@ impl Session {
             cause,
             position: if self.sink_transaction.is_some() { self.checkpointed_position() } else { watermark.position },
             commit_time: if self.sink_transaction.is_some() { None } else { watermark.commit_time },
-            first_owed: if self.sink_transaction.is_some() { None } else { self.first_pending() },
+            first_pending: if self.sink_transaction.is_some() { None } else { self.first_pending() },
             settled_ahead: match &self.sink_transaction {
                 Some(_) => Arc::default(),
                 None => self.decoder.settled_ahead(&self.dispatcher.ledger),
             },
-            lessons: Box::new(self.dispatcher.bisection_for_next_session()),
+            bisection: Box::new(self.dispatcher.bisection_for_next_session()),
             next_ticket: self.dispatcher.ledger.next_ticket(),
             unsettled: self.pending().records + usize::from(self.dispatcher.overflow().is_some()),
             unsaved: self.feedback.unsaved(watermark),
-            out: self.dispatcher.ledger.in_flight(),
+            in_flight: self.dispatcher.ledger.in_flight(),
             needs_reset: self.dispatcher.needs_reset()
                 || self
                     .sink_transaction
@@ -219,8 +218,7 @@ impl Session {
         })
     }
 
-    /// Unstable. Returns the first unsettled row in WAL order, if known.
-    #[doc(hidden)]
+    /// Returns the first unsettled row in WAL order, if known.
     #[must_use]
     pub fn first_pending(&self) -> Option<Identity> {
         let overflow = self.dispatcher.overflow().map(|item| item.identity);

@@ -161,7 +161,7 @@ impl World {
             self.server.write_unrelated(bytes);
         } else {
             let Rates { bad_record: record_in, bad_row: row_in, .. } = self.rates;
-            let has_unroutable = self.settings.poison.on_bad_row != OnBadRow::Stop;
+            let has_unroutable = self.settings.dlq_policy.on_bad_row != OnBadRow::Stop;
             let bad = BadRates { record_in, row_in, has_unroutable };
             self.server.commit(&mut self.random, &mut self.oracle, bad);
         }
@@ -296,7 +296,7 @@ impl World {
                 self.kill();
             }
         }
-        if self.settings.poison.on_bad_row != OnBadRow::Stop {
+        if self.settings.dlq_policy.on_bad_row != OnBadRow::Stop {
             self.oracle.events.iter_mut().for_each(|event| event.is_bad = false);
             self.is_config_fixed = true;
             self.lose_source();

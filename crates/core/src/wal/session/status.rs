@@ -26,9 +26,9 @@ pub struct View {
     /// The position last confirmed to the server.
     pub confirmed: Lsn,
     /// The number and size of the pending rows.
-    pub owed: Load,
+    pub pending: Load,
     /// The number of records in flight.
-    pub out: usize,
+    pub in_flight: usize,
     /// The commit time of the oldest received transaction that is not fully settled.
     pub oldest_unsettled: Option<Timestamp>,
     /// The commit time of the last settled transaction, if known.
@@ -40,13 +40,13 @@ pub struct View {
     /// Whether the stream is paused for the description of an outbox.
     pub awaits_description: bool,
     /// Whether a command to the DLQ store is unanswered.
-    pub awaits_letters: bool,
+    pub awaits_dlq: bool,
     /// When data last arrived from the server.
     pub heard_at: Moment,
     /// Whether the session is draining after a stop request.
     pub is_stopping: bool,
     /// Why delivery is stalled, if it is.
-    pub trouble: Option<Failure>,
+    pub stall_reason: Option<Failure>,
 }
 
 impl Session {
@@ -59,17 +59,17 @@ impl Session {
             watermark: self.watermark(),
             checkpointed: self.checkpointed_position(),
             confirmed: self.confirmed(),
-            owed: self.pending(),
-            out: ledger.in_flight(),
+            pending: self.pending(),
+            in_flight: ledger.in_flight(),
             oldest_unsettled: ledger.oldest_commit_time().or_else(|| self.decoder.open_commit_time()),
             last_settled: ledger.watermark().commit_time,
             counters: self.counters(),
             wants_frames: self.wants_frames(),
             awaits_description: self.decoder.is_awaiting_description(),
-            awaits_letters: self.dispatcher.dlq.is_awaiting_store(),
+            awaits_dlq: self.dispatcher.dlq.is_awaiting_store(),
             heard_at: self.heard_at,
             is_stopping: matches!(self.phase, Phase::Ending { cause: Cause::Stopped, .. }),
-            trouble: self.stall_reason().cloned(),
+            stall_reason: self.stall_reason().cloned(),
         }
     }
 
@@ -93,9 +93,8 @@ impl Session {
         if self.feedback.unsaved(watermark) == 0 { watermark.position } else { self.checkpointed_position() }
     }
 
-    /// Unstable. Extends the [durable position](Self::durable_position) over the WAL without events that has arrived
+    /// Extends the [durable position](Self::durable_position) over the WAL without events that has arrived
     /// while rows were pending. The result need not be a position at which a stream can start.
-    #[doc(hidden)]
     #[must_use]
     pub fn settled_position(&self) -> Lsn {
         let durable = self.durable_position();
@@ -109,11 +108,10 @@ impl Session {
         self.first_pending().map_or(limit, |row| row.commit_lsn.min(limit)).max(durable)
     }
 
-    /// Unstable. Returns whether the policy for bad rows applies to a record that fails this way.
-    #[doc(hidden)]
+    /// Returns whether the policy for bad rows applies to a record that fails this way.
     #[must_use]
     pub fn is_rejection(&self, failure: &Failure) -> bool {
-        let rejects_routes = self.settings.poison.on_closed_route == dlq::OnClosedRoute::DeadLetter
+        let rejects_routes = self.settings.dlq_policy.on_closed_route == dlq::OnClosedRoute::DeadLetter
             || self.dispatcher.dlq.deferral.is_configured;
         failure.class == Class::Row || (failure.class == Class::Route && rejects_routes)
     }
@@ -149,7 +147,7 @@ impl Session {
         let stale_reports = self.dispatcher.stale_reports;
         Counters {
             stale_reports,
-            set_aside: failed,
+            failed: failed,
             parked,
             replayed,
             returned,
@@ -170,8 +168,7 @@ impl Session {
         self.dispatcher.dlq.open_count()
     }
 
-    /// Unstable. Returns how many of the open dead letters have failed, and are neither parked nor deferred.
-    #[doc(hidden)]
+    /// Returns how many of the open dead letters have failed, and are neither parked nor deferred.
     #[must_use]
     pub fn failed_dead_letters(&self) -> u64 {
         self.dispatcher.dlq.failed_count()
@@ -214,13 +211,12 @@ impl Session {
                 dlq::Cause::Parked,
                 None,
             )),
-            Origin::Letter(_) => EventLabel::default(),
+            Origin::Replay(_) => EventLabel::default(),
         };
         of_row.or(made.as_ref().ok())
     }
 
-    /// Unstable. Returns the topic of a pending record.
-    #[doc(hidden)]
+    /// Returns the topic of a pending record.
     #[must_use]
     pub fn topic(&self, ticket: Ticket) -> Option<std::sync::Arc<str>> {
         Some(self.dispatcher.ledger.item(ticket)?.made.as_ref().ok()?.topic.clone())

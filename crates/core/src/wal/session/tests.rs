@@ -62,7 +62,7 @@ enum Polled {
 
 impl Driver {
     fn new() -> Self {
-        Self::with(Settings { poison: stopping(), ..Settings::default() })
+        Self::with(Settings { dlq_policy: stopping(), ..Settings::default() })
     }
 
     fn with(settings: Settings) -> Self {
@@ -93,9 +93,9 @@ impl Driver {
         Start {
             checkpointed: self.session.checkpointed_position(),
             commit_time: end.commit_time,
-            first_owed: end.first_owed,
+            first_pending: end.first_pending,
             settled_ahead: Arc::clone(&end.settled_ahead),
-            lessons: (*end.lessons).clone(),
+            bisection: (*end.bisection).clone(),
             first_ticket: end.next_ticket,
             ..Start::at(end.position, Timeline(timeline), 2)
         }
@@ -192,7 +192,7 @@ impl Driver {
                 assert_eq!(table, &outboxes()[OUTBOX].table);
                 Polled::Describe(relation)
             }
-            Action::SetAside(ticket, dead_letter) => Polled::DeadLetter(ticket.0, dead_letter.cause),
+            Action::DeadLetter(ticket, dead_letter) => Polled::DeadLetter(ticket.0, dead_letter.cause),
             Action::Conclude(id, conclusion) => Polled::Conclude(id.0, conclusion),
             Action::TakeInventory => Polled::TakeInventory,
             Action::ResetSink => Polled::Reset,
@@ -200,6 +200,7 @@ impl Driver {
             Action::Commit(progress) => Polled::Commit(progress.position.get()),
             Action::Confirm(StatusUpdate { confirmed, reply_requested: false }) => Polled::Confirm(confirmed.get()),
             Action::Confirm(StatusUpdate { confirmed, reply_requested: true }) => Polled::RequestReply(confirmed.get()),
+            Action::LookUpName(_) | Action::ReportRename(_) => unreachable!("these sessions follow no renames"),
             Action::Notice(notice) => Polled::Notice(notice),
             Action::End(end) => Polled::End(end),
         })
@@ -284,8 +285,8 @@ fn start_with_dead_letter() -> Start {
         commit_time: Timestamp::from_postgres_micros(0),
         is_filled: false,
     };
-    let parked = vec![Parked { key: parking_key(), letters: 1, first, has_failed: true }];
-    Start { inventory: Inventory { letters: 1, parked, roots: 1, parked_bytes: 0 }, ..start() }
+    let parked = vec![Parked { key: parking_key(), entries: 1, first, has_failed: true }];
+    Start { inventory: Inventory { entries: 1, parked, roots: 1, parked_bytes: 0 }, ..start() }
 }
 
 fn parking_key() -> ParkingKey {

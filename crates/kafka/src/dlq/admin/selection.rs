@@ -224,7 +224,7 @@ pub(super) fn preview(index: &Index, selection: &Selection, now: Timestamp) -> V
     for candidate in selected(index, selection, now) {
         chosen_ids.insert(candidate.id);
         let counts = groups.entry(candidate.group()).or_insert_with(|| KeyCounts::starting_at(candidate));
-        counts.affected.letters += 1;
+        counts.affected.entries += 1;
         counts.last = candidate.id;
     }
     for candidate in all(index) {

@@ -76,7 +76,7 @@ impl Topic {
         self.read();
     }
 
-    fn set_aside(&mut self, dead_letter: &DeadLetter) {
+    fn write_dead_letter(&mut self, dead_letter: &DeadLetter) {
         self.append(self.records.document(dead_letter, now()));
     }
 
@@ -123,7 +123,7 @@ fn queues() -> (Topic, Vec<i64>) {
         dead_letter(4, Some("b"), Cause::Parked),
         dead_letter(5, None, bad()),
     ] {
-        topic.set_aside(&dead_letter);
+        topic.write_dead_letter(&dead_letter);
     }
     let ids = topic.ids();
     (topic, ids)
@@ -146,8 +146,8 @@ fn inventory_counts_only_open_dead_letters() {
     let bytes = dead_letter(1, Some("a"), bad()).row.insert.len() as u64;
     let summary = |topic: &Topic| {
         let inventory = topic.index.inventory();
-        let keys: Vec<_> = inventory.parked.iter().map(|parked| (parked.key.key.clone(), parked.letters)).collect();
-        (inventory.letters, inventory.roots, inventory.parked_bytes / bytes, keys)
+        let keys: Vec<_> = inventory.parked.iter().map(|parked| (parked.key.key.clone(), parked.entries)).collect();
+        (inventory.entries, inventory.roots, inventory.parked_bytes / bytes, keys)
     };
     let firsts = |topic: &Topic| -> Vec<u64> {
         topic.index.inventory().parked.iter().map(|parked| parked.first.ordinal).collect()
@@ -210,13 +210,13 @@ fn duplicate_row_keeps_its_id_and_counts_an_attempt() {
     topic.append(vec![topic.records.state_record(&row, &state_record, later(9))]);
     assert_eq!(topic.states(), "waiting replay waiting waiting waiting waiting", "the mark is still pending");
     // A concurrent relay writes the whole document again.
-    topic.set_aside(&again);
+    topic.write_dead_letter(&again);
     let (_, entry) = topic.index.get(DeadLetterId(ids[1])).unwrap();
     assert_eq!((entry.attempts(), entry.last_at()), (2, Some(later(9))));
     assert_eq!(topic.ids(), ids);
     topic.compact();
     assert_eq!(topic.ids(), ids);
-    assert_eq!(topic.index.inventory().letters, 6);
+    assert_eq!(topic.index.inventory().entries, 6);
 }
 
 #[test]
@@ -228,8 +228,8 @@ fn late_parts_from_frozen_relay_keep_order_after_compaction_and_are_purged() {
         let mut topic = Topic::new();
         topic.index = Index::new("orders", false);
         topic.append(late[..frozen].to_vec());
-        topic.set_aside(&root);
-        topic.set_aside(&dead_letter(1, Some("a"), Cause::Parked));
+        topic.write_dead_letter(&root);
+        topic.write_dead_letter(&dead_letter(1, Some("a"), Cause::Parked));
         let ids = topic.ids();
         topic.append(late[frozen..killed].to_vec());
         topic.compact();
@@ -282,7 +282,7 @@ fn incomplete_document_is_ignored_until_rewritten() {
     assert_eq!(topic.ids(), ids);
     assert_eq!(topic.index.prior_state(&RowId::of(&broken), now()), PriorState::Unknown);
     let place = topic.end;
-    topic.set_aside(&broken);
+    topic.write_dead_letter(&broken);
     assert_eq!(topic.ids().last(), Some(&place));
     topic.compact();
     assert_eq!(topic.ids().last(), Some(&place));
@@ -299,7 +299,7 @@ fn partly_purged_dead_letter_never_looks_open() {
     let tombstones: Vec<_> = keys.into_iter().map(|key| topic.records.tombstone(key, later(2))).collect();
     for tombstone in tombstones {
         topic.append(vec![tombstone]);
-        assert_eq!(topic.index.inventory().letters, 5);
+        assert_eq!(topic.index.inventory().entries, 5);
     }
     assert_eq!(topic.ids(), ids[1..]);
     assert!(topic.index.ended_before(later(2), 10).is_empty());
@@ -366,7 +366,7 @@ fn undecodable_document_is_unreadable_until_rewritten_ended_or_deleted() {
         let Unreadable { id, key, reason: actual } = &unreadable[0];
         assert_eq!((*id, key.as_bytes()), (1, &*its_key));
         assert!(actual.contains(reason), "{reason} in {actual}");
-        assert_eq!(topic.index.inventory().letters, 1, "only the readable dead letter counts");
+        assert_eq!(topic.index.inventory().entries, 1, "only the readable dead letter counts");
 
         let mut ended = topic.clone_log();
         let state = Record {
@@ -378,13 +378,13 @@ fn undecodable_document_is_unreadable_until_rewritten_ended_or_deleted() {
 
         let mut again = topic.clone_log();
         again.append(again.records.document(&ours, now()));
-        assert_eq!((again.index.unreadable().len(), again.index.inventory().letters), (0, 2));
+        assert_eq!((again.index.unreadable().len(), again.index.inventory().entries), (0, 2));
 
         let (keys, count) = topic.index.keys_of_unreadable(&[1, 7]);
         assert_eq!((count, keys.len()), (1, 2), "{keys:?}");
         let tombstones = keys.into_iter().map(|key| topic.records.tombstone(key, now())).collect();
         topic.append(tombstones);
-        assert_eq!((topic.index.unreadable().len(), topic.index.inventory().letters), (0, 1));
+        assert_eq!((topic.index.unreadable().len(), topic.index.inventory().entries), (0, 1));
     }
 }
 
@@ -409,7 +409,7 @@ fn applying_a_record_twice_changes_nothing() {
 fn queue_of(causes: &str) -> (Topic, Vec<i64>) {
     let mut topic = Topic::new();
     for (ordinal, cause) in (0..).zip(causes.chars()) {
-        topic.set_aside(&dead_letter(ordinal, Some("a"), if cause == '.' { bad() } else { Cause::Parked }));
+        topic.write_dead_letter(&dead_letter(ordinal, Some("a"), if cause == '.' { bad() } else { Cause::Parked }));
     }
     let ids = topic.ids();
     (topic, ids)
@@ -459,9 +459,9 @@ fn parked_dead_letters_follow_once_unblocked() {
     }
     assert_eq!(topic.open_states(), "");
     // These rows were parked while the last replay was in flight.
-    topic.set_aside(&dead_letter(5, Some("a"), Cause::Parked));
-    topic.set_aside(&dead_letter(6, Some("a"), Cause::Parked));
-    assert_eq!((topic.open_states().as_str(), topic.index.inventory().letters), ("rr", 2));
+    topic.write_dead_letter(&dead_letter(5, Some("a"), Cause::Parked));
+    topic.write_dead_letter(&dead_letter(6, Some("a"), Cause::Parked));
+    assert_eq!((topic.open_states().as_str(), topic.index.inventory().entries), ("rr", 2));
 }
 
 #[test]
@@ -471,12 +471,12 @@ fn newly_parked_row_follows_only_a_dead_letter_marked_for_replay() {
     {
         let (mut topic, ids) = queue_of(".");
         topic.mark(ids[0], mark);
-        topic.set_aside(&dead_letter(1, Some("a"), Cause::Parked));
-        topic.set_aside(&dead_letter(2, Some("a"), Cause::Parked));
-        topic.set_aside(&dead_letter(3, Some("b"), bad()));
+        topic.write_dead_letter(&dead_letter(1, Some("a"), Cause::Parked));
+        topic.write_dead_letter(&dead_letter(2, Some("a"), Cause::Parked));
+        topic.write_dead_letter(&dead_letter(3, Some("b"), bad()));
         assert_eq!(topic.open_states(), format!("{expected}w"), "{mark:?}");
-        topic.set_aside(&dead_letter(4, Some("a"), bad()));
-        topic.set_aside(&dead_letter(5, Some("a"), Cause::Parked));
+        topic.write_dead_letter(&dead_letter(4, Some("a"), bad()));
+        topic.write_dead_letter(&dead_letter(5, Some("a"), Cause::Parked));
         assert_eq!(topic.open_states(), format!("{expected}www"), "{mark:?}");
     }
 }
@@ -487,7 +487,7 @@ fn operator_marks_override_following() {
     topic.mark(ids[2], Mark::Nothing);
     topic.mark(ids[0], Mark::Replay);
     assert_eq!(topic.open_states(), "rrww", "the third was unmarked");
-    topic.set_aside(&dead_letter(4, Some("a"), Cause::Parked));
+    topic.write_dead_letter(&dead_letter(4, Some("a"), Cause::Parked));
     topic.conclude(ids[0], &Conclusion::Sent);
     topic.conclude(ids[1], &Conclusion::Sent);
     assert_eq!((topic.open_states().as_str(), topic.next(false)), ("www", Vec::new()));
@@ -548,7 +548,7 @@ fn queue_stays_correct_when_its_head_is_purged_or_completes_late() {
     let mut late = topic.records.document(&dead_letter(0, Some("a"), bad()), now());
     let rest = late.split_off(1);
     topic.append(late);
-    topic.set_aside(&dead_letter(1, Some("a"), Cause::Parked));
+    topic.write_dead_letter(&dead_letter(1, Some("a"), Cause::Parked));
     assert_eq!(topic.open_states(), "r");
     topic.append(rest);
     assert_eq!((topic.open_states().as_str(), topic.next(false)), ("ww", Vec::new()));

@@ -73,8 +73,7 @@ impl Coverage {
         changes
     }
 
-    /// Unstable. Returns the entries that publish an outbox.
-    #[doc(hidden)]
+    /// Returns the entries that publish an outbox.
     #[must_use]
     pub fn entries(&self, table: &TableName) -> &[Entry] {
         self.0.get(table).map_or(&[], Vec::as_slice)

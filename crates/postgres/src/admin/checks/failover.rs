@@ -13,10 +13,10 @@ use crate::client::sql::Session;
 /// Returns the findings about failover slots. `is_enabled` is the value of `source.failover`.
 #[must_use]
 pub fn failover(found: &Failover, is_enabled: bool) -> Vec<Finding> {
-    let Failover { version, is_carried, standbys, waits_for } = found;
+    let Failover { version, is_failover_slot, standbys, waits_for } = found;
     let mut findings = Vec::new();
     if !is_enabled {
-        if *version >= FIRST_VERSION && *standbys > 0 && *is_carried == Some(false) {
+        if *version >= FIRST_VERSION && *standbys > 0 && *is_failover_slot == Some(false) {
             let message = "the server has database replicas, but the slot is not a failover slot, so it will be \
                            missing after a failover";
             let remedy = Hint::new("set source.failover = true and run: ")
@@ -30,7 +30,7 @@ pub fn failover(found: &Failover, is_enabled: bool) -> Vec<Finding> {
     if *version < FIRST_VERSION {
         return vec![failover_unsupported(*version)];
     }
-    if *is_carried == Some(false) {
+    if *is_failover_slot == Some(false) {
         let message = "the slot is not a failover slot";
         findings.push(Finding::error(
             codes::SLOT_FAILOVER_OFF,

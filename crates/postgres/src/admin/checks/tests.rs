@@ -6,7 +6,6 @@ use walpost_core::table::description::Description;
 
 use super::*;
 use crate::admin::inspect::{Entry, InspectedTable, OutboxSubject, OwnTable, PublishedTable, Role, Table, TableColumn};
-use crate::admin::preflight::{findings, gap, heirs, unprepared};
 use crate::client::error::{Phase, ServerError};
 use crate::client::identifier::SlotName;
 
@@ -119,8 +118,8 @@ fn assert_found(cases: &[Case]) {
         let found = findings(&inspection, &subject());
         let [finding] = found.as_slice() else { panic!("{message}: {found:?}") };
         assert_eq!(finding.severity, *severity, "{finding}");
-        assert!(finding.sentence.contains(message), "{finding}");
-        assert!(finding.remedy.contains(remedy), "{finding}");
+        assert!(finding.to_string().contains(message), "{finding}");
+        assert!(finding.hint.to_string().contains(remedy), "{finding}");
     }
 }
 
@@ -207,7 +206,7 @@ fn reports_publication_and_table_problems_with_remedies() {
 fn missing_table_is_a_gap_only_after_first_start() {
     let mut publications = healthy().publications;
     publications[0].tables.clear();
-    let gone = gap(&publications, &[outbox()], &subject()).expect("a gap").to_string();
+    let gone = unpublished_outbox(&publications, &[outbox()], &subject()).expect("a gap").to_string();
     assert!(gone.contains("[outbox_table_missing]") && gone.contains("outbox.table"), "{gone}");
     assert!(gone.contains("walpost status") && !gone.contains("adds it"), "{gone}");
     let message = |publications: &[Publication], missing: &[TableName]| {
@@ -234,7 +233,7 @@ fn does_not_warn_about_child_table_that_is_an_outbox() {
     inspection.tables.push(child);
     let found = heirs(&inspection.tables);
     let [finding] = found.as_slice() else { panic!("{found:?}") };
-    assert!(finding.sentence.contains("public.urgent") && !finding.sentence.contains("slow"), "{finding}");
+    assert!(finding.to_string().contains("public.urgent") && !finding.to_string().contains("slow"), "{finding}");
 }
 
 #[test]
@@ -245,7 +244,7 @@ fn partitioned_outbox_must_be_published_via_root() {
     inspection.publications[0].tables[0].name.table = "outbox_2026".to_owned();
     let found = findings(&inspection, &subject());
     let [finding] = found.as_slice() else { panic!("{found:?}") };
-    assert!(finding.remedy.contains("publish_via_partition_root = true"), "{finding}");
+    assert!(finding.hint.to_string().contains("publish_via_partition_root = true"), "{finding}");
 }
 
 #[test]
@@ -255,7 +254,10 @@ fn missing_table_suggests_similar_name() {
     inspection.tables[0].nearest = Some("public.outbox2".to_owned());
     let found = findings(&inspection, &subject());
     let [finding] = found.as_slice() else { panic!("{found:?}") };
-    assert!(finding.remedy.contains("public.outbox2") && finding.remedy.contains("--with-outbox"), "{finding}");
+    assert!(
+        finding.hint.to_string().contains("public.outbox2") && finding.hint.to_string().contains("--with-outbox"),
+        "{finding}"
+    );
 }
 
 #[test]
@@ -269,7 +271,7 @@ fn refused_replication_connection_uses_its_own_remedy() {
     };
     inspection.replication_refused = Some(crate::Error::Server { phase: Phase::Connecting, error });
     let found = findings(&inspection, &subject());
-    assert!(found[0].remedy.contains("pg_hba.conf"), "{}", found[0]);
+    assert!(found[0].hint.to_string().contains("pg_hba.conf"), "{}", found[0]);
 }
 
 #[test]
@@ -316,7 +318,7 @@ fn reports_gap_if_rows_would_be_skipped() {
     for (change, expected) in cases {
         let mut publications = healthy().publications;
         change(&mut publications);
-        let gap = gap(&publications, &[], &subject()).map(|finding| finding.to_string());
+        let gap = unpublished_outbox(&publications, &[], &subject()).map(|finding| finding.to_string());
         match expected {
             None => assert_eq!(gap, None),
             Some(part) => assert!(gap.as_ref().is_some_and(|gap| gap.contains(part)), "{part}: {gap:?}"),
@@ -351,8 +353,8 @@ fn gap_remedy_depends_on_the_cause() {
     for (change, remedy) in cases {
         let mut publications = healthy().publications;
         change(&mut publications[0]);
-        let gap = gap(&publications, &[], &subject()).expect("a gap");
-        assert!(gap.remedy.contains(remedy) && gap.remedy.contains("walpost status"), "{gap}");
+        let gap = unpublished_outbox(&publications, &[], &subject()).expect("a gap");
+        assert!(gap.hint.to_string().contains(remedy) && gap.hint.to_string().contains("walpost status"), "{gap}");
     }
 }
 
@@ -449,13 +451,13 @@ fn detects_interrupted_publication_from_rewritten_catalog_rows() {
 
 #[test]
 fn dropped_publication_remedy_also_repairs_slot() {
-    let missing = gap(&[], &[], &subject()).expect("a gap");
+    let missing = unpublished_outbox(&[], &[], &subject()).expect("a gap");
     for part in [
         "CREATE PUBLICATION \"walpost\" FOR TABLE \"public\".\"outbox\"",
         "walpost repair --fill --since TIME",
         "--recreate --accept-gap",
     ] {
-        assert!(missing.remedy.contains(part), "{part}: {missing}");
+        assert!(missing.hint.to_string().contains(part), "{part}: {missing}");
     }
 }
 
@@ -467,7 +469,7 @@ fn checks_checkpoint_privileges_only_if_table_is_used() {
         let found = findings(&inspection, &subject());
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!((found[0].severity, found[0].subject.as_str()), (Severity::Error, "walpost.checkpoint"));
-        assert!(found[0].remedy.contains("init --grant-to relay"), "{}", found[0]);
+        assert!(found[0].hint.to_string().contains("init --grant-to relay"), "{}", found[0]);
         assert_eq!(findings(&inspection, &Subject { with_checkpoint_table: false, ..subject() }), []);
     }
 }
@@ -484,7 +486,7 @@ fn checks_dlq_table_only_if_it_is_used() {
         let found = findings(&inspection, &subject());
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!((found[0].severity, found[0].subject.as_str()), (Severity::Error, "walpost.dead_letter"));
-        assert!(found[0].remedy.contains(remedy), "{}", found[0]);
+        assert!(found[0].hint.to_string().contains(remedy), "{}", found[0]);
         assert_eq!(findings(&inspection, &Subject { with_dead_letter_table: false, ..subject() }), []);
     }
 }
@@ -502,7 +504,7 @@ fn missing_publication_suggests_similar_name() {
         let known = known.into_iter().map(str::to_owned).collect();
         let inspection = Inspection { publications: Vec::new(), publication_names: known, ..healthy() };
         let found = findings(&inspection, &subject());
-        assert_eq!((found.len(), found[0].remedy.as_str()), (1, remedy), "{found:?}");
+        assert_eq!((found.len(), found[0].hint.to_string().as_str()), (1, remedy), "{found:?}");
     }
 }
 
@@ -523,10 +525,10 @@ fn missing_column_is_reported_once_with_suggestion() {
             let found = findings(&inspection, &subject());
             let [finding] = found.as_slice() else { panic!("{found:?}") };
             assert!(
-                finding.sentence.starts_with("[column_missing]") && finding.sentence.contains("\"payload\""),
+                finding.to_string().starts_with("[column_missing]") && finding.to_string().contains("\"payload\""),
                 "{finding}"
             );
-            assert_eq!((finding.severity, finding.remedy.as_str()), (Severity::Error, remedy));
+            assert_eq!((finding.severity, finding.hint.to_string().as_str()), (Severity::Error, remedy));
         }
     }
 }

@@ -14,7 +14,6 @@ use crate::client::sql::{Session, field, table_name};
 
 /// An outbox with every table that can receive its rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct InsertPath {
     /// The outbox.
     pub outbox: TableName,

@@ -10,7 +10,6 @@ use crate::client::sql::{Session, field};
 
 /// A lock that a walpost session is waiting for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LockWait {
     /// The locked table or index. `None` if the session waits for a transaction to end, or for another kind of lock.
     pub relation: Option<TableName>,
@@ -35,7 +34,6 @@ impl fmt::Display for LockWait {
 
 /// A transaction that has written to a table and is still open.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Writer {
     /// Its server process. 0 stands for a prepared transaction.
     pub pid: i32,

@@ -36,8 +36,7 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// Unstable. Whether the publication contains the table, by name, by schema or through FOR ALL TABLES.
-    #[doc(hidden)]
+    /// Whether the publication contains the table, by name, by schema or through FOR ALL TABLES.
     #[must_use]
     pub fn has(&self, table: &TableName) -> bool {
         // From PostgreSQL 19, a publication for all tables can have members: those of its EXCEPT clause.
@@ -211,9 +210,8 @@ pub async fn publications_of(session: &Session, names: &[String], tables: &[&str
     assemble(&session.query_prepared(&WHOLE, &[&names, &tables, &tables, &false]).await?)
 }
 
-/// Unstable. Like [`publications`], but only the tables with these unqualified names have their row filter, their
+/// Like [`publications`], but only the tables with these unqualified names have their row filter, their
 /// columns and their entry's members.
-#[doc(hidden)]
 pub async fn publications_around(
     session: &Session,
     names: &[String],
@@ -222,9 +220,8 @@ pub async fn publications_around(
     assemble(&session.query_prepared(&WHOLE, &[&names, &None::<&[&str]>, &outboxes, &true]).await?)
 }
 
-/// Unstable. Like [`publications`], but lists only the tables with these distinct, unqualified names, and the exceptions
+/// Like [`publications`], but lists only the tables with these distinct, unqualified names, and the exceptions
 /// of a publication for all tables. Other tables cost very little, so a relay can repeat it.
-#[doc(hidden)]
 pub async fn publications_limited_to(
     session: &Session,
     names: &[String],

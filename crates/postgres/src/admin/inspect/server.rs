@@ -2,7 +2,7 @@
 
 use walpost_core::codes;
 use walpost_core::position::{SystemIdentifier, Timeline};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
@@ -115,20 +115,20 @@ impl Server {
     /// Returns an error message and a hint if all replication slots are in use.
     #[must_use]
     pub fn no_room_for_a_slot(&self) -> Option<(String, &'static str)> {
-        let Diagnostic { code, what, .. } = self.slots_exhausted()?;
+        let Problem { code, what, .. } = self.slots_exhausted()?;
         let hint = "raise max_replication_slots and restart PostgreSQL, or drop an unused slot with: SELECT \
                     pg_drop_replication_slot('SLOT_NAME')";
         Some((format!("{code} {what}"), hint))
     }
 
-    pub(crate) fn slots_exhausted(&self) -> Option<Diagnostic> {
+    pub(crate) fn slots_exhausted(&self) -> Option<Problem> {
         if i64::try_from(self.slots.len()).is_ok_and(|slots| slots < self.max_slots) {
             return None;
         }
         let what = format!("all {} replication slots are in use: {}", self.max_slots, self.slots.join(", "));
         let hint = Hint::new("raise max_replication_slots and restart PostgreSQL, or drop an unused slot with: ")
             .sql("SELECT pg_drop_replication_slot('SLOT_NAME')");
-        Some(Diagnostic::new(codes::SLOTS_EXHAUSTED, what).hint(hint))
+        Some(Problem::new(codes::SLOTS_EXHAUSTED, what).hint(hint))
     }
 }
 

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads the outbox tables and walpost's own tables from the catalog.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Unstable. Reads the indexes that can reject an insert into an outbox: unique indexes and exclusion constraints.
+//! Reads the indexes that can reject an insert into an outbox: unique indexes and exclusion constraints.
 //!
 //! Only a table with a partial one is locked, briefly, by `pg_get_expr`. The columns that other expressions read come
 //! from their stored trees.

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Gets the password for each new connection, so that a rotated secret takes effect without a restart.
 
 mod command;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Follows a connection string that a secrets manager rewrites, possibly with a new user for each lease.
 
 use std::panic::RefUnwindSafe;

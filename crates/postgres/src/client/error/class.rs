@@ -115,8 +115,7 @@ impl Error {
     }
 }
 
-/// Unstable. Whose IAM tokens a login uses.
-#[doc(hidden)]
+/// Whose IAM tokens a login uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cloud {
     /// RDS and Aurora.

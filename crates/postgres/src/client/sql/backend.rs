@@ -50,20 +50,18 @@ impl Session {
         )
     }
 
-    /// Unstable. Returns whether a pooler has dropped the session's start-up options. Other clients may then use its
+    /// Returns whether a pooler has dropped the session's start-up options. Other clients may then use its
     /// backend between two transactions.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_shared(&self) -> bool {
         self.endpoint.is_pooler
     }
 
-    /// Unstable. Fails if the session [is shared](Self::is_shared). `work` names what needs a lock, a cursor or a slot
+    /// Fails if the session [is shared](Self::is_shared). `work` names what needs a lock, a cursor or a slot
     /// that outlasts a transaction.
     ///
     /// # Errors
     /// A pooler has dropped the start-up options.
-    #[doc(hidden)]
     pub fn require_own_backend(&self, work: &'static str) -> Result<(), Error> {
         if self.is_shared() { Err(Error::SharedBackend { work }) } else { Ok(()) }
     }

@@ -16,14 +16,12 @@ use crate::client::error::Error;
 pub(super) type Facts = HashMap<(&'static str, String), Arc<OnceCell<Vec<Row>>>>;
 
 impl Session {
-    /// Unstable. Keeps the unchanging facts that the session reads from now on.
-    #[doc(hidden)]
+    /// Keeps the unchanging facts that the session reads from now on.
     pub fn keep_facts(&self) {
         *self.facts() = Some(Facts::new());
     }
 
-    /// Unstable. Reads every fact afresh from now on.
-    #[doc(hidden)]
+    /// Reads every fact afresh from now on.
     pub fn forget_facts(&self) {
         *self.facts() = None;
     }

@@ -41,8 +41,7 @@ impl Plans {
 }
 
 impl Session {
-    /// Unstable. Dedicates a stateless session to the statements of a poller.
-    #[doc(hidden)]
+    /// Dedicates a stateless session to the statements of a poller.
     pub async fn keep_plans(&self) -> Result<(), Error> {
         if self.peer != Peer::Server {
             return Ok(());

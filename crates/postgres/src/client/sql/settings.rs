@@ -29,8 +29,7 @@ impl Session {
         if statements.is_empty() { Ok(()) } else { self.execute_bare(&statements).await }
     }
 
-    /// Unstable. Makes each statement give up after it has waited this long for a lock. Zero removes the limit.
-    #[doc(hidden)]
+    /// Makes each statement give up after it has waited this long for a lock. Zero removes the limit.
     pub async fn limit_lock_waits(&self, limit: Duration) -> Result<(), Error> {
         self.set(&[("lock_timeout", &limit.as_millis().to_string())]).await
     }

@@ -17,7 +17,7 @@ use crate::client::sql::Session;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Summary {
     /// The number of open entries.
-    pub letters: i64,
+    pub entries: i64,
     /// The entries that failed, as opposed to being parked or deferred. `dead_letter.flood_limit` limits this number.
     pub roots: i64,
     /// The number of distinct keys.
@@ -38,8 +38,7 @@ pub async fn summary(session: &Session, relay: &str) -> Result<Summary, Error> {
     Ok(tally(session, relay).await?.summary)
 }
 
-/// Unstable. Everything that one read of the DLQ shows.
-#[doc(hidden)]
+/// Everything that one read of the DLQ shows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tally {
     /// The totals.
@@ -50,8 +49,7 @@ pub struct Tally {
     pub routes: Vec<WaitingRows>,
 }
 
-/// Unstable. Like [`summary`], with the other counts of the same moment.
-#[doc(hidden)]
+/// Like [`summary`], with the other counts of the same moment.
 pub async fn tally(session: &Session, relay: &str) -> Result<Tally, Error> {
     match count(session, relay, "octet_length(insert_message)").await {
         // An observer need not see the payloads, and then cannot measure them.
@@ -111,7 +109,7 @@ impl Tally {
             self.counts.add(name, number(column)?.unsigned_abs());
         }
         let summary = &mut self.summary;
-        summary.letters += number("entries")?;
+        summary.entries += number("entries")?;
         summary.roots += number("roots")?;
         summary.keys += number("keys")?;
         summary.parked_bytes += number("parked_bytes")?;

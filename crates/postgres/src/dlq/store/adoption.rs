@@ -21,11 +21,10 @@ FROM unnest($2::bigint[], $3::text[], $4::text[], $5::text[], $6::bytea[]) AS ad
 WHERE entry.id = adopted.id AND entry.id = ANY ($2) AND entry.state NOT IN ('drop', 'sent', 'dropped')";
 
 impl DlqTable {
-    /// Unstable. Adopts the rows of these outboxes. Call it before the inventory, and while no other instance streams.
+    /// Adopts the rows of these outboxes. Call it before the inventory, and while no other instance streams.
     ///
     /// # Errors
     /// The table cannot be read or written. Another call goes on with the remaining rows.
-    #[doc(hidden)]
     pub async fn adopt(&mut self, outboxes: &[Outbox]) -> Result<(), Error> {
         let relay = self.relay.clone();
         // The rows that an earlier session has adopted are the parked ones without a record.

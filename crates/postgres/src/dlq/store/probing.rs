@@ -12,16 +12,14 @@ use crate::dlq::row::field;
 use crate::dlq::statements::{Blocking, IS_DEFERRED, IS_OPEN};
 
 impl DlqTable {
-    /// Unstable. Sets whether the relay defers rows, and whether its policy lets rows overtake a failed one.
-    #[doc(hidden)]
+    /// Sets whether the relay defers rows, and whether its policy lets rows overtake a failed one.
     #[must_use]
     pub fn deferring(self, is_configured: bool, is_overtaking: bool) -> Self {
         let deferral = Deferral { is_configured, is_active: is_configured, ..Deferral::default() };
         Self { deferral, is_overtaking, ..self }
     }
 
-    /// Unstable. Returns what the adoption and the first inventory have found.
-    #[doc(hidden)]
+    /// Returns what the adoption and the first inventory have found.
     #[must_use]
     pub fn deferral(&self) -> Deferral {
         self.deferral.clone()

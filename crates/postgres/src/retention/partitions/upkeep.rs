@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Creates and drops partitions without reading a large table under a lock that blocks writers.
 
 use walpost_core::table::TableName;

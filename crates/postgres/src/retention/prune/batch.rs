@@ -49,16 +49,14 @@ pub enum Deletion {
 }
 
 impl Pruner<'_> {
-    /// Unstable. Returns the rows of a batch as JSON, and begins the transaction in which exactly those are deleted.
-    #[doc(hidden)]
+    /// Returns the rows of a batch as JSON, and begins the transaction in which exactly those are deleted.
     pub async fn read_batch(&self, batch: &mut Batch) -> Result<Removed, Error> {
         self.session.execute_batch("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
         batch.has_snapshot = true;
         self.session.stream(&format!("SELECT row_to_json(o.*)::text FROM {}", batch.source), &[]).await.map(Removed)
     }
 
-    /// Unstable. Deletes a batch, and commits. After an error, it is unknown whether the rows are gone.
-    #[doc(hidden)]
+    /// Deletes a batch, and commits. After an error, it is unknown whether the rows are gone.
     pub async fn delete_batch(&self, batch: &mut Batch, recorder: &DeleteRecorder) -> Result<Deletion, Error> {
         let begin = if std::mem::take(&mut batch.has_snapshot) { "" } else { "BEGIN" };
         let statements = format!(

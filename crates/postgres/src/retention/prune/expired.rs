@@ -31,8 +31,7 @@ pub struct Expired<'a> {
 }
 
 impl Pruner<'_> {
-    /// Unstable. Prepares the search for the rows to delete.
-    #[doc(hidden)]
+    /// Prepares the search for the rows to delete.
     pub async fn expired(&self) -> Result<Expired<'_>, Error> {
         let mut bounds = Bounds::default();
         if self.table.is_partitioned {

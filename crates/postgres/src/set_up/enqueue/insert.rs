@@ -5,7 +5,7 @@ use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
 use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
-use walpost_core::router::{self, Options};
+use walpost_core::router::{self, Mapping};
 
 use super::Columns;
 use crate::admin::inspect::Table;
@@ -37,9 +37,9 @@ pub(super) struct Insert<'a> {
 impl<'a> Insert<'a> {
     pub(super) fn new(outbox: &'a Outbox, available: &Columns<'_>, schedule: &'a str) -> Result<Self, Finding> {
         let table = available.table.as_ref();
-        let options = outbox.router.options();
-        let zone = outbox.router.extensions().time_zone.as_ref().map_or("UTC", |zone| zone.name());
-        let has_headers = outbox.router.extensions().headers_column.as_deref().is_some_and(|name| available.has(name));
+        let mapping = outbox.router.mapping();
+        let zone = outbox.router.mapping().time_zone.as_ref().map_or("UTC", |zone| zone.name());
+        let has_headers = outbox.router.mapping().headers_column.as_deref().is_some_and(|name| available.has(name));
         let mut checks = String::new();
         let mut columns: Vec<(&str, &str)> = Vec::new();
         for (argument, column) in arguments(outbox, |name| available.has(name), schedule) {
@@ -49,14 +49,14 @@ impl<'a> Insert<'a> {
             let is_free = columns.iter().all(|(_, other)| *other != column);
             if available.has(column) && is_column && !is_numbered && is_free {
                 columns.push((argument, column));
-                if column == options.route_by_field && matches!(argument, "aggregate_type" | "event_type") {
+                if column == mapping.route_column && matches!(argument, "aggregate_type" | "event_type") {
                     checks.push_str(&route_check(outbox, argument));
                 }
-                if argument == "not_before" && outbox.router.extensions().wal_schedule_column.is_some() {
+                if argument == "not_before" && outbox.router.mapping().wal_schedule_column.is_some() {
                     checks.push_str(REJECT_SCHEDULED);
                 }
                 if argument != "headers" && has_headers {
-                    checks.push_str(&header_checks(options, argument, column));
+                    checks.push_str(&header_checks(mapping, argument, column));
                 }
             } else if REQUIRED.contains(&argument) {
                 let cause = format!(
@@ -102,33 +102,32 @@ fn unsupported(outbox: &Outbox, cause: &str, remedy: &str) -> Finding {
 
 /// Returns each argument with the column for it, which may not exist.
 fn arguments<'a>(outbox: &'a Outbox, has: impl Fn(&str) -> bool, schedule: &'a str) -> Vec<(&'static str, &'a str)> {
-    let options = outbox.router.options();
-    let extensions = outbox.router.extensions();
-    let types = [extensions.type_column.as_str(), "event_type", &options.table_field_event_type];
+    let mapping = outbox.router.mapping();
+    let types = [mapping.type_column.as_str(), "event_type", &mapping.unread_type_column];
     let mut arguments = vec![
-        ("aggregate_id", options.table_field_event_key.as_str()),
-        ("event_type", types.into_iter().find(|name| has(name)).unwrap_or(&extensions.type_column)),
-        ("payload", &options.table_field_event_payload),
-        ("headers", extensions.headers_column.as_deref().unwrap_or_default()),
+        ("aggregate_id", mapping.key_column.as_str()),
+        ("event_type", types.into_iter().find(|name| has(name)).unwrap_or(&mapping.type_column)),
+        ("payload", &mapping.payload_column),
+        ("headers", mapping.headers_column.as_deref().unwrap_or_default()),
         ("schema_version", "schema_version"),
         ("correlation_id", "correlation_id"),
         ("causation_id", "causation_id"),
-        ("message_id", &options.table_field_event_id),
+        ("message_id", &mapping.id_column),
         ("not_before", schedule),
     ];
-    let is_routed_by_another = arguments.iter().any(|(_, column)| *column == options.route_by_field);
+    let is_routed_by_another = arguments.iter().any(|(_, column)| *column == mapping.route_column);
     let usual = ["aggregate_type", "aggregatetype"].into_iter().find(|name| is_routed_by_another && has(name));
-    arguments.insert(0, ("aggregate_type", usual.unwrap_or(&options.route_by_field)));
+    arguments.insert(0, ("aggregate_type", usual.unwrap_or(&mapping.route_column)));
     arguments
 }
 
 /// Returns the statement that rejects a value that would make an illegal topic name.
 fn route_check(outbox: &Outbox, argument: &str) -> String {
     let router = &outbox.router;
-    let is_unchanged = router.options().route_topic_regex == Options::default().route_topic_regex
-        && router.options().route_topic_replacement.contains("${routedByValue}")
-        && router.extensions().regex_router.is_none()
-        && router.extensions().route_mapping.topics.is_empty();
+    let is_unchanged = router.mapping().route_regex == Mapping::default().route_regex
+        && router.mapping().topic_replacement.contains("${routedByValue}")
+        && router.mapping().regex_router.is_none()
+        && router.mapping().route_mapping.topics.is_empty();
     if !is_unchanged {
         return String::new();
     }
@@ -141,10 +140,10 @@ fn route_check(outbox: &Outbox, argument: &str) -> String {
 }
 
 /// Returns the statements that keep `headers` from repeating a header that an argument's column already supplies.
-fn header_checks(options: &Options, argument: &str, column: &str) -> String {
+fn header_checks(options: &Mapping, argument: &str, column: &str) -> String {
     let value = if argument == "schema_version" { "coalesce(schema_version, 1)" } else { argument };
     let mut checks = String::new();
-    for placed in options.table_fields_additional_placement.iter().filter(|placed| placed.column == column) {
+    for placed in options.placements.iter().filter(|placed| placed.column == column) {
         let router::Target::Header(header) = &placed.target else { continue };
         let header = quote_literal(header);
         checks += &format!(

@@ -119,6 +119,7 @@ impl Schema {
     }
 
     /// Records that a table exists with its indexes.
+    #[cfg(test)]
     pub(crate) fn add(&mut self, table: RelayTable) {
         let declaration = table.declaration();
         self.relations.extend(declaration.names.iter().chain(declaration.indexes).map(|name| (*name).to_owned()));

@@ -1,6 +1,4 @@
 //! Which role gets the objects that an administrator creates.
-//!
-//! The planner's other tests are in `released/wal/tests.rs`, and reach it through the released API.
 
 use walpost_core::table::TableName;
 

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Follows a temporary slot for as long as someone reads the output.
 //!
 //! A client that is suspended, or blocked by a pager, would make its slot retain WAL without limit. So it fetches small

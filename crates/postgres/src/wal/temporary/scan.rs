@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Reads the start of a slot's backlog through a copy, and decodes as little of it as it can.
 
 use std::time::Duration;

@@ -1,5 +1,3 @@
-//! Unstable: only walpost's own crates may use this path.
-//!
 //! Finds out whether a slot is stuck at WAL from a time when its publication did not exist.
 //!
 //! Before PostgreSQL 18, pgoutput fails at the first change of any table in that time. The catalog does not show whether

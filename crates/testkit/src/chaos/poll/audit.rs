@@ -10,7 +10,6 @@ use crate::servers::PostgresEndpoint;
 
 /// The results of the checks at the end of a run.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Findings {
     /// The events that were lost, reordered or altered. A record is a phantom if its event was rolled back, was
     /// dropped, or is not due.

@@ -23,7 +23,6 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The results of the operator's commands.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Commands {
     /// The number of successful replays.
     pub replays: usize,

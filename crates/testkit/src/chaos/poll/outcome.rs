@@ -8,7 +8,6 @@ use crate::chaos::Step;
 
 /// A fault from which the relays recovered.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Injection {
     /// The step of the schedule.
     pub step: Step<Fault>,
@@ -29,7 +28,6 @@ impl fmt::Display for Injection {
 
 /// The results of a run.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Outcome {
     /// The seed of the run.
     pub seed: u64,

@@ -7,7 +7,7 @@
 //! Any other change skips no row. Before a handover, however, walpost has no records in which it could note that.
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::inspect::{self, Publication};
@@ -37,7 +37,7 @@ pub(super) async fn check(
         let what =
             format!("walpost has not taken over the slot \"{slot}\" yet, and may report this change as a gap then");
         let hint = "let the slot's reader run for a few minutes before the handover, or accept that gap";
-        output::warning(&Diagnostic::new(codes::OUTBOX_ROWS_MAYBE_SKIPPED, what).hint(hint));
+        output::warning(&Problem::new(codes::OUTBOX_ROWS_MAYBE_SKIPPED, what).hint(hint));
     }
     for table in partitioned {
         // A dry run may use a role that cannot read the relay's records.
@@ -53,7 +53,7 @@ pub(super) async fn check(
             let what = format!("the relay will skip any rows of {table} that already wait in the slot \"{slot}\"");
             let hint = Hint::new("the relay then reports a gap. Once it runs, to send those rows, run: ");
             output::warning(
-                &Diagnostic::new(codes::OUTBOX_ROWS_MAYBE_SKIPPED, what)
+                &Problem::new(codes::OUTBOX_ROWS_MAYBE_SKIPPED, what)
                     .cause("they keep the names of their partitions")
                     .hint(hint.walpost("replay --gap --yes")),
             );

@@ -4,7 +4,7 @@ use indicatif::HumanBytes;
 
 use crate::commands::dlq::printable;
 use crate::output::Line;
-use crate::telemetry::page::report::{Details, Gauges, Level, Point, Problem, Report, Topic};
+use crate::telemetry::page::report::{Details, Gauges, Level, PageProblem, Point, Report, Topic};
 
 /// The number of points in a chart, which covers 80 seconds.
 const CHART_WIDTH: usize = 40;
@@ -32,7 +32,7 @@ pub(super) fn lines(report: &Report) -> Vec<Line> {
     lines
 }
 
-fn problem_lines(problem: &Problem) -> Vec<Line> {
+fn problem_lines(problem: &PageProblem) -> Vec<Line> {
     if !problem.lines.is_empty() {
         return problem.lines.clone();
     }

@@ -61,7 +61,7 @@ impl Conversion<'_> {
 
     /// Returns an outbox's pipeline. A step whose section has an error is left out, and the error is recorded.
     pub(super) fn pipeline(&mut self, steps: &Steps, context: Context<'_>) -> Pipeline<Registry> {
-        let mut pipeline = Pipeline::new(context.router.extensions().type_column.clone());
+        let mut pipeline = Pipeline::new(context.router.mapping().type_column.clone());
         let contract = steps.contract.as_ref().filter(|_| self.purpose.routes_rows());
         pipeline.validation = contract.and_then(|section| self.validation(section, context.router));
         pipeline.redactor =
@@ -79,9 +79,9 @@ impl Conversion<'_> {
                               CloudEvent; set mode = \"binary\"";
                 self.error(&section.mode, reason);
             }
-            let extensions = context.router.extensions();
-            let constants = extensions.constant_headers.iter().map(|(name, _)| name);
-            for name in constants.chain(extensions.shape.headers.iter().map(|(name, _)| name)) {
+            let mapping = context.router.mapping();
+            let constants = mapping.constant_headers.iter().map(|(name, _)| name);
+            for name in constants.chain(mapping.shape.headers.iter().map(|(name, _)| name)) {
                 if ["ce_specversion", "ce_id", "ce_source", "ce_type", "ce_time"].contains(&name.as_str()) {
                     let reason =
                         format!("[config_conflict] walpost sets {name} itself; remove it from the outbox's headers");
@@ -115,7 +115,7 @@ impl Conversion<'_> {
         });
         let mut validation = Validation::new(contracts.ok()?);
         let column = self.column(&section.version_column);
-        if let Some(column) = column.or_else(|| router.options().table_field_event_schema_version.clone()) {
+        if let Some(column) = column.or_else(|| router.mapping().schema_version_column.clone()) {
             (validation.version_column, validation.requires_version) = (column, section.version_column.is_set());
         }
         validation.allows_missing_schema = section.on_missing_schema.value == OnMissingContract::Publish;
@@ -150,21 +150,21 @@ impl Conversion<'_> {
 
     /// Warns about the columns that are published beside the payload, unless they identify the event.
     fn check_envelope(&mut self, rule: &raw::Redact, Context { router, time_column, .. }: &Context<'_>) {
-        let options = router.options();
-        let times = Vec::from_iter(time_column.iter().copied().chain(options.table_field_event_timestamp.as_deref()));
+        let mapping = router.mapping();
+        let times = Vec::from_iter(time_column.iter().copied().chain(mapping.timestamp_column.as_deref()));
         let known = [
-            &options.table_field_event_id,
-            &options.table_field_event_key,
-            &options.route_by_field,
-            &options.table_field_event_payload,
-            &router.extensions().type_column,
+            &mapping.id_column,
+            &mapping.key_column,
+            &mapping.route_column,
+            &mapping.payload_column,
+            &router.mapping().type_column,
         ];
-        let placements = options.table_fields_additional_placement.iter();
+        let placements = mapping.placements.iter();
         let enveloped = placements.filter(|placed| matches!(placed.target, Target::Envelope(_)));
         let mut columns = Vec::from_iter(enveloped.map(|placed| placed.column.as_str()));
-        for name in router.extensions().shape.body_names() {
+        for name in router.mapping().shape.body_names() {
             // A JSON field of the payload is redacted with it.
-            if router.source(name).column() != Some(&options.table_field_event_payload) && !times.contains(&name) {
+            if router.source(name).column() != Some(&mapping.payload_column) && !times.contains(&name) {
                 columns.push(name);
             }
         }
@@ -219,10 +219,10 @@ impl Conversion<'_> {
 
     /// Rejects a header whose value is also published or logged elsewhere, and warns about one that no row can have.
     fn redacted_header(&mut self, field: &Field<Option<Text>>, router: &Router) -> Option<String> {
-        let (name, options) = (self.column(field)?, router.options());
-        let identifying = [&options.table_field_event_id, &options.table_field_event_key, &options.route_by_field];
-        let placements = &options.table_fields_additional_placement;
-        let shape = &router.extensions().shape;
+        let (name, options) = (self.column(field)?, router.mapping());
+        let identifying = [&options.id_column, &options.key_column, &options.route_column];
+        let placements = &options.placements;
+        let shape = &router.mapping().shape;
         let is_header =
             |target: &Target| matches!(target, Target::Header(header) if header.eq_ignore_ascii_case(&name));
         let placed = placements.iter().find(|placed| is_header(&placed.target)).map(|placed| &placed.column);
@@ -239,8 +239,8 @@ impl Conversion<'_> {
             copies.count() > usize::from(source == Some(column))
         };
         let is_of_trace = ["traceparent", "tracestate", "baggage"].iter().any(|own| own.eq_ignore_ascii_case(&name));
-        let trace_column = router.extensions().trace_column.as_ref().filter(|_| is_of_trace);
-        let headers_column = router.extensions().headers_column.as_ref();
+        let trace_column = router.mapping().trace_column.as_ref().filter(|_| is_of_trace);
+        let headers_column = router.mapping().headers_column.as_ref();
         let copied = source.into_iter().chain(headers_column).chain(trace_column).find(is_copied);
         let is_member = |column: &&String| match router.source(column) {
             Source::Json(field) => headers_column == Some(&field.column),
@@ -271,7 +271,7 @@ impl Conversion<'_> {
             );
             self.error(field, reason);
         } else if source.or(trace_column).is_none()
-            && router.extensions().headers_column.is_none()
+            && router.mapping().headers_column.is_none()
             && !name.starts_with("trace")
         {
             self.warn(field, format!("no column is published as the header {name:?}; check the name"));
@@ -288,15 +288,13 @@ fn overlap(router: &Router, one: &str, other: &str) -> bool {
         }
         (Source::Column(one), other) => other.column() == Some(one),
         // `check_redacted_fields` knows which members of the headers' column the rules hide.
-        (Source::Json(_), Source::Column(other)) if router.extensions().headers_column.as_deref() == Some(other) => {
-            false
-        }
+        (Source::Json(_), Source::Column(other)) if router.mapping().headers_column.as_deref() == Some(other) => false,
         (one, other) => one.column().is_some() && one.column() == other.column(),
     }
 }
 
 fn is_in_body(router: &Router, name: &str) -> bool {
-    overlap(router, name, &router.options().table_field_event_payload)
+    overlap(router, name, &router.mapping().payload_column)
 }
 
 /// Returns why a path matches nothing that the contracts describe.

@@ -28,7 +28,7 @@ impl Conversion<'_> {
         if section.has_key.value {
             return;
         }
-        let key = &router.options().table_field_event_key;
+        let key = &router.mapping().key_column;
         let has_option = section.router.value.0.iter().any(|option| option.name == "table.field.event.key");
         let is_configured = has_option || section.key_column.value.is_some();
         if is_configured || published_names(router).iter().filter(|name| *name == key).count() > 1 {
@@ -41,7 +41,7 @@ impl Conversion<'_> {
 
     /// Rejects each value that is read from inside a redacted one, or that contains one.
     pub(super) fn check_redacted_fields(&mut self, section: &raw::Outbox, router: &Router, redactor: &Redactor) {
-        let fields = &router.extensions().json_fields;
+        let fields = &router.mapping().json_fields;
         if fields.is_empty() {
             return;
         }
@@ -75,17 +75,13 @@ fn parse(property: &Property) -> Result<JsonField, String> {
 
 /// Returns the names of the values that go into a record, once for each use.
 fn published_names(router: &Router) -> Vec<&str> {
-    let options = router.options();
-    let mut names = vec![
-        options.table_field_event_payload.as_str(),
-        &options.table_field_event_id,
-        &options.table_field_event_key,
-        &options.route_by_field,
-    ];
-    names.extend(options.table_fields_additional_placement.iter().map(|placed| placed.column.as_str()));
-    names.extend(router.extensions().shape.names());
-    names.extend(router.extensions().headers_column.as_deref());
-    names.extend(router.extensions().trace_column.as_deref());
+    let mapping = router.mapping();
+    let mut names =
+        vec![mapping.payload_column.as_str(), &mapping.id_column, &mapping.key_column, &mapping.route_column];
+    names.extend(mapping.placements.iter().map(|placed| placed.column.as_str()));
+    names.extend(router.mapping().shape.names());
+    names.extend(router.mapping().headers_column.as_deref());
+    names.extend(router.mapping().trace_column.as_deref());
     names
 }
 
@@ -101,7 +97,7 @@ fn location(source: Source<'_>) -> Option<(&str, &[String])> {
 fn overlapping_rule(router: &Router, redactor: &Redactor, name: &str) -> Option<String> {
     let (column, steps) = location(router.source(name))?;
     // A shape reads a field of the payload's own column after the redaction, and any other field as it is.
-    let payload = router.source(&router.options().table_field_event_payload);
+    let payload = router.source(&router.mapping().payload_column);
     let is_read_whole = router.is_only_in_shape(name) && payload != Source::Column(column);
     let is_container = steps.is_empty() || router.reads_as_document(name) || is_read_whole;
     // Returns the steps from another value to this one. They are empty if this one contains the other.
@@ -110,12 +106,12 @@ fn overlapping_rule(router: &Router, redactor: &Redactor, name: &str) -> Option<
         let contains_other = others.starts_with(steps).then_some(&[][..]);
         steps.strip_prefix(others).or(contains_other).filter(|_| other != name)
     };
-    if let Some(steps) = steps_from(&router.options().table_field_event_payload)
+    if let Some(steps) = steps_from(&router.mapping().payload_column)
         && let Some(path) = redactor.overlapping_path(steps, is_container)
     {
         return Some(format!("the path {path}"));
     }
-    match steps_from(router.extensions().headers_column.as_deref()?)?.first() {
+    match steps_from(router.mapping().headers_column.as_deref()?)?.first() {
         Some(header) => redactor.redacts_header(header).then(|| format!("the header {header:?}")),
         None => redactor.first_header().map(|header| format!("the header {header:?}")),
     }

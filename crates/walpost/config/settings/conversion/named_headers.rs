@@ -22,7 +22,7 @@ impl Conversion<'_> {
         let all: BTreeSet<&str> = sections.iter().flat_map(|(section, router)| names(section, router)).collect();
         for (section, router) in sections {
             // A record does not name its outbox, so a member of the column may take the place of another outbox's header.
-            let names = if router.extensions().headers_column.is_some() { all.clone() } else { names(section, router) };
+            let names = if router.mapping().headers_column.is_some() { all.clone() } else { names(section, router) };
             if names.len() > MAX_NAMED_HEADERS {
                 let reason = format!(
                     "[config_conflict] the file names {} headers ({}), but only {MAX_NAMED_HEADERS} are certain to be \
@@ -40,19 +40,19 @@ impl Conversion<'_> {
 
 /// Returns the header with the type and those that the section defines, but no other that its layout adds.
 fn names<'a>(section: &raw::Outbox, router: &'a Router) -> BTreeSet<&'a str> {
-    let extensions = router.extensions();
+    let mapping = router.mapping();
     let has_placements = section.router.value.0.iter().any(|option| option.name == PLACEMENT);
     let mut names = BTreeSet::new();
-    for placed in &router.options().table_fields_additional_placement {
+    for placed in &router.mapping().placements {
         if let Target::Header(name) = &placed.target
-            && (has_placements || placed.column == extensions.type_column)
+            && (has_placements || placed.column == mapping.type_column)
         {
             names.insert(&**name);
         }
     }
-    names.extend(extensions.schema_header.as_deref());
-    names.extend(extensions.constant_headers.iter().map(|(name, _)| name.as_str()));
-    names.extend(extensions.shape.headers.iter().map(|(name, _)| name.as_str()));
+    names.extend(mapping.schema_header.as_deref());
+    names.extend(mapping.constant_headers.iter().map(|(name, _)| name.as_str()));
+    names.extend(mapping.shape.headers.iter().map(|(name, _)| name.as_str()));
     names.remove("id");
     names
 }

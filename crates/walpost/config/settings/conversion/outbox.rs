@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::time_zone::TimeZone;
-use walpost_core::router::{Extensions, Input, Router};
+use walpost_core::router::{Input, Router};
 use walpost_core::table::TableName;
 use walpost_postgres::snapshot::Selection;
 
@@ -124,65 +124,72 @@ impl Conversion<'_> {
         // Validate the router even if its connector is invalid, so that all errors are reported at once.
         let validation = adapters::router(pairs(properties), connector.clone().unwrap_or_default());
         let router = self.record(validation, &section.router, properties).filter(|_| connector.is_some());
-        let mut extensions = Extensions::default();
+        let mut mapping = router.as_ref().map(|router| router.mapping().clone()).unwrap_or_default();
         if let Some((table, input)) = source {
-            extensions.input = *input;
-            extensions.table = (*input != Input::Pattern).then(|| table.clone());
+            mapping.input = *input;
+            mapping.table = (*input != Input::Pattern).then(|| table.clone());
         }
-        extensions.requires_reference = requires_reference;
-        extensions.option_keys = super::router_options::option_keys(section);
+        mapping.requires_reference = requires_reference;
+        mapping.option_keys = super::router_options::option_keys(section);
         let has_ids = file.sink.r#type.value.is_some_and(|sink| !["kafka", "stdout", "null"].contains(&sink.word()));
-        extensions.id_is_unique = section.id_is_unique.value && has_ids;
+        mapping.id_is_unique = section.id_is_unique.value && has_ids;
         let default_headers = (layout == Layout::Walpost).then(|| "headers".to_owned());
-        extensions.headers_column = self.column(&section.headers_column).or(default_headers);
-        extensions.trace_column = self.column(&section.trace_column);
-        extensions.json_fields = self.json_fields(section);
-        extensions.is_keyless = !section.has_key.value;
-        extensions.enqueue_function = self.enqueue_function(&section.enqueue_function);
-        extensions.trace_baggage = section.trace_baggage.value;
-        if extensions.trace_baggage && extensions.trace_column.is_none() {
+        mapping.headers_column = self.column(&section.headers_column).or(default_headers);
+        mapping.trace_column = self.column(&section.trace_column);
+        mapping.json_fields = self.json_fields(section);
+        mapping.is_keyless = !section.has_key.value;
+        mapping.enqueue_function = self.enqueue_function(&section.enqueue_function);
+        mapping.trace_baggage = section.trace_baggage.value;
+        if mapping.trace_baggage && mapping.trace_column.is_none() {
             let reason = "[config_no_effect] the baggage comes from trace_column, which is not set; set it, or remove \
                           this key";
             self.findings.warn(&section.trace_baggage.key, section.trace_baggage.place, reason);
         }
-        extensions.time_zone = self.time_zone(&section.time_zone);
+        mapping.time_zone = self.time_zone(&section.time_zone);
         if file.source.mode.value == Mode::Poll {
-            extensions.due_column = file.poll.due_column.value.as_ref().map(|name| name.value.clone());
+            mapping.due_column = file.poll.due_column.value.as_ref().map(|name| name.value.clone());
         } else {
             let configured = pairs(&file.poll.columns.value.0).find(|(key, _)| *key == "next_attempt_at");
-            extensions.wal_schedule_column = Some(configured.map_or("next_attempt_at", |(_, name)| name).to_owned());
+            mapping.wal_schedule_column = Some(configured.map_or("next_attempt_at", |(_, name)| name).to_owned());
         }
-        extensions.schema_header = self.column(&section.schema_header);
-        if extensions.schema_header.as_deref() == Some("id") {
+        mapping.schema_header = self.column(&section.schema_header);
+        if mapping.schema_header.as_deref() == Some("id") {
             self.error(
                 &section.schema_header,
                 "[config_conflict] the header \"id\" holds the event ID; choose another",
             );
         }
         let [regex, replacement] = self.options(&section.regex_router, [("regex", true), ("replacement", true)]);
-        extensions.regex_router = regex.zip(replacement);
+        mapping.regex_router = regex.zip(replacement);
         if let Some(option) = properties.iter().find(|option| option.name == "tracing.span.context.field")
-            && extensions.trace_column.is_none()
+            && mapping.trace_column.is_none()
         {
             let reason = format!("this option has no effect; set trace_column = {:?} in [[outbox]]", option.value);
             self.findings.warn(format!("{}.{:?}", section.router.key, option.name), option.place, reason);
         }
-        extensions.type_column = type_column;
-        extensions.route_mapping = self.route_mapping(section);
+        mapping.type_column = type_column;
+        mapping.route_mapping = self.route_mapping(section);
         let router = router?;
         self.check_type_header(section, &router);
         let Shaped { shape, constant_headers } = self.shape(section, &router);
-        extensions.shape = shape;
-        extensions.constant_headers = constant_headers;
+        mapping.shape = shape;
+        mapping.constant_headers = constant_headers;
         let is_kafka = file.sink.r#type.value.is_some_and(|sink| sink.word() == "kafka");
-        let routes_by_type = router.options().route_by_field == extensions.type_column;
-        extensions.orders_across_topics = section.order_across_topics.value.unwrap_or(routes_by_type && !is_kafka);
+        let routes_by_type = router.mapping().route_column == mapping.type_column;
+        mapping.orders_across_topics = section.order_across_topics.value.unwrap_or(routes_by_type && !is_kafka);
         let mut values = file.destinations.iter().flat_map(|options| &options.values);
-        extensions.has_type_header =
-            values.any(|(_, property)| walpost_sink::uses_type(&property.name, &property.value));
-        extensions.filters = self.filters(file, section, &router.options().route_by_field, &extensions.type_column);
-        let extended = router.with_extensions(extensions);
-        extended.map_err(|error| self.error(&section.regex_router, error.to_string())).ok()
+        mapping.has_type_header = values.any(|(_, property)| walpost_sink::uses_type(&property.name, &property.value));
+        mapping.filters = self.filters(file, section, &router.mapping().route_column, &mapping.type_column);
+        match Router::of_connector(mapping, router.connector().clone()) {
+            Ok(router) => Some(router),
+            // Debezium's options are valid by now, so only the regex router can be wrong.
+            Err(errors) => {
+                for error in errors {
+                    self.error(&section.regex_router, error.to_string());
+                }
+                None
+            }
+        }
     }
 
     fn enqueue_function(&mut self, key: &Key) -> Option<String> {

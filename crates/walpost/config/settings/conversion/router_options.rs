@@ -1,6 +1,6 @@
 //! Collects the router's options from `[outbox.router]`, the plain keys of `[[outbox]]`, and the layout.
 
-use walpost_core::router::{Options, Router, Target};
+use walpost_core::router::{Mapping, Router, Target};
 use walpost_core::util::topic_name;
 
 use super::Conversion;
@@ -122,7 +122,7 @@ impl Conversion<'_> {
     pub(super) fn check_header_names(&mut self, section: &raw::Outbox, router: &Router) {
         let mut taken = vec!["id"];
         taken.extend(section.schema_header.value.as_ref().map(|name| name.value.as_str()));
-        for placed in &router.options().table_fields_additional_placement {
+        for placed in &router.mapping().placements {
             if let Target::Header(name) = &placed.target {
                 taken.push(name);
             }
@@ -140,7 +140,7 @@ impl Conversion<'_> {
     /// Rejects a header that the records would have twice.
     pub(super) fn check_type_header(&mut self, section: &raw::Outbox, router: &Router) {
         let Some(Text { value: name, .. }) = &section.type_header.value else { return };
-        let placements = router.options().table_fields_additional_placement.iter();
+        let placements = router.mapping().placements.iter();
         let count =
             placements.filter(|placed| matches!(&placed.target, Target::Header(other) if **other == **name)).count();
         if name == "id" || count > 1 {
@@ -182,6 +182,6 @@ fn option(name: &str, value: &str, place: Option<Place>) -> Property {
 
 /// Finds an option by its current name, or by one of an earlier Debezium.
 fn find<'a>(options: &'a mut [Property], name: &str) -> Option<&'a mut Property> {
-    let is_former = |given: &str| Options::former().iter().any(|former| former.name == given && former.now == name);
+    let is_former = |given: &str| Mapping::former().iter().any(|former| former.name == given && former.now == name);
     options.iter_mut().find(|option| option.name == name || is_former(&option.name))
 }

@@ -62,11 +62,11 @@ impl Conversion<'_> {
                 "[config_missing_key] the body has no members; add one such as data = \"{payload}\"",
             );
         }
-        let options = router.options();
-        let mut placements = options.table_fields_additional_placement.iter();
+        let mapping = router.mapping();
+        let mut placements = mapping.placements.iter();
         let other = if placements.any(|placed| matches!(placed.target, Target::Envelope(_))) {
             "the placement `envelope` under [outbox.router]"
-        } else if options.table_expand_json_payload {
+        } else if mapping.expands_payload {
             "\"table.expand.json.payload\" under [outbox.router]"
         } else if section.connect.value.0.iter().any(|option| option.name == "value.converter") {
             "\"value.converter\" under [outbox.connect]"
@@ -124,7 +124,7 @@ impl Conversion<'_> {
             &poll.columns;
         let changing = [status, attempt_count, next_attempt_at, last_error, sent_at, claim_token];
         for (section, Outbox { router, .. }) in file.outboxes.iter().zip(outboxes) {
-            let shape = &router.extensions().shape;
+            let shape = &router.mapping().shape;
             for name in shape.names() {
                 let Some(column) = router.source(name).column() else { continue };
                 if !changing.iter().any(|changing| *changing == column) {

@@ -104,7 +104,7 @@ pub(crate) async fn default_zone(
 
 /// Returns the quoted names of the `timestamp` columns that walpost interprets.
 fn local_columns(settings: &Settings, outbox: &Outbox, shape: &Table) -> Vec<String> {
-    let mut names = Vec::from_iter(outbox.router.options().table_field_event_timestamp.as_deref());
+    let mut names = Vec::from_iter(outbox.router.mapping().timestamp_column.as_deref());
     names.extend(tables::time_column(settings, outbox, shape, None).unwrap_or_default());
     if settings.is_polling() {
         let columns = &settings.poll().columns;

@@ -50,7 +50,7 @@ pub(super) fn further_columns<'a>(settings: &'a Settings, outbox: &'a Outbox, sh
 
 /// Returns the column of the insert time, if the events have random IDs and the role may read every column.
 fn time_column<'a>(settings: &'a Settings, outbox: &'a Outbox, shape: &'a Table) -> Option<&'a str> {
-    let id = &outbox.router.options().table_field_event_id;
+    let id = &outbox.router.mapping().id_column;
     if shape.kind_of(id) != Some(Kind::Uuid) || !shape.is_readable {
         return None;
     }
@@ -74,14 +74,14 @@ fn is_marked(sample: &Sample<'_>, row: &SampledRow) -> bool {
 /// Warns if the sample shows such an ORM.
 pub(super) fn finding(settings: &Settings, sample: &Sample<'_>) -> Option<Finding> {
     let time = time_column(settings, sample.outbox, sample.shape)?;
-    let options = sample.outbox.router.options();
+    let mapping = sample.outbox.router.mapping();
     let mut groups: BTreeMap<(&str, &str), Vec<Insert<'_>>> = BTreeMap::new();
     for row in sample.rows.iter().filter(|row| !is_marked(sample, row)) {
         let cell = |column: &str| sample.cell(row, column);
-        let (Some(transaction), Some(key)) = (cell(TRANSACTION), cell(&options.table_field_event_key)) else {
+        let (Some(transaction), Some(key)) = (cell(TRANSACTION), cell(&mapping.key_column)) else {
             continue;
         };
-        let (Some(id), Some(time)) = (cell(&options.table_field_event_id), cell(time)) else { continue };
+        let (Some(id), Some(time)) = (cell(&mapping.id_column), cell(time)) else { continue };
         let write = Write::parse(cell(STATEMENT)?, cell(PLACE)?)?;
         groups.entry((transaction, key)).or_default().push(Insert { write, id, time });
     }

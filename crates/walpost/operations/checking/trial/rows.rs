@@ -9,10 +9,10 @@ use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Cell, Relation};
 use walpost_core::record::Record;
+use walpost_core::router::Router;
 use walpost_core::router::event::Event;
 use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
-use walpost_core::router::{Routed, Router};
 use walpost_postgres::admin::inspect::Table;
 use walpost_postgres::sample::SampledRow;
 
@@ -60,11 +60,11 @@ impl Sample<'_> {
             let cells: Vec<Cell<'_>> = cells.collect();
             let event = Event { identity, commit_time, cells: &cells, frame: &frame };
             results.push(loop {
-                match router.try_route(&mut binding, &event) {
+                match router.route(&mut binding, &event) {
                     Err(RouteError::Pending(pending)) if !pending.is_missing && Instant::now() < deadline => {
                         sleep(SCHEMA_INTERVAL).await;
                     }
-                    result => break result.map(|Routed::Record(record)| record),
+                    result => break result,
                 }
             });
         }

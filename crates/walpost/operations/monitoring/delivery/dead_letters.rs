@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use walpost_core::codes;
 use walpost_core::dlq::admin::{Affected, CauseKind, Filter, Selection, State};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::admin::tally;
 use walpost_postgres::poll::PolledTable;
@@ -63,7 +63,7 @@ impl OpenDeadLetters {
 
     /// Returns the rows that leave the DLQ without an operator, if there are any.
     async fn deferred(sql: &sql::Session, settings: &Settings) -> Result<Option<Self>, SetupError> {
-        let routes = tally(sql, settings.name()).await.map_err(|error| SetupError::Letters(error.into()))?.routes;
+        let routes = tally(sql, settings.name()).await.map_err(|error| SetupError::Dlq(error.into()))?.routes;
         let marked = routes.iter().map(|route| route.rows).sum();
         let deferred = routes.into_iter().find_map(|route| route.reason);
         Ok((marked > 0).then(|| Self { marked, is_changing: true, deferred, ..Self::default() }))
@@ -94,7 +94,7 @@ impl OpenDeadLetters {
     }
 
     /// Names the dead letters, if there are any.
-    pub(crate) fn diagnostic(&self) -> Option<Diagnostic> {
+    pub(crate) fn problem(&self) -> Option<Problem> {
         let name = |(id, event_id): &(i64, Option<String>)| match event_id {
             Some(event_id) => format!("{id} (event {event_id:?})"),
             None => id.to_string(),
@@ -105,7 +105,7 @@ impl OpenDeadLetters {
             1 => format!("the dead letter {} is open", names.join("")),
             count => format!("{count} dead letters are open, and the first have the IDs {}", names.join(", ")),
         };
-        Some(Diagnostic::new(codes::DEAD_LETTERS_OPEN, what))
+        Some(Problem::new(codes::DEAD_LETTERS_OPEN, what))
     }
 }
 

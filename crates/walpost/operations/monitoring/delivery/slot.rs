@@ -13,7 +13,7 @@ use walpost_core::protocol::pgoutput::{Begin, Message, ParseError};
 use walpost_core::wal::preview::Preview;
 use walpost_events::redact::matches::without_streaks;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::preflight::Coverage;
+use walpost_postgres::admin::checks::Coverage;
 use walpost_postgres::admin::repair;
 use walpost_postgres::admin::usage::usage;
 use walpost_postgres::client::error::Phase;
@@ -225,7 +225,7 @@ async fn search(sql: &sql::Session, settings: &Settings, from: Lsn, end: Lsn) ->
                 (_, Some(count)) => *count += 1,
                 (Message::Begin(begin), None) => open = Some(begin),
                 (_, None) => {
-                    let routed = without_streaks(|| preview.try_apply(message)).map_err(malformed)?;
+                    let routed = without_streaks(|| preview.apply(message)).map_err(malformed)?;
                     let is_event = !matches!(routed, None | Some(Err(RouteError::Filtered)));
                     following = (is_event && open.is_some_and(|begin| begin.final_lsn >= from)).then_some(0);
                     if let Some(relation) = preview.undescribed() {

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Read as _};
 use std::path::Path;
 
 use walpost_core::codes;
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_events::Key;
 
 use super::{OpenError, Summary, name_of_content, read};
@@ -58,7 +58,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Fails if the name describes other rows than those that were read. A name without that part describes none.
-    pub(crate) fn verify(self) -> Result<(), Diagnostic> {
+    pub(crate) fn verify(self) -> Result<(), Problem> {
         let name = self.path.file_name().unwrap_or_default().to_string_lossy();
         let Some(named) = content_in(&name) else { return Ok(()) };
         let (rows, checksum) = self.summary.finish();
@@ -68,7 +68,7 @@ impl<'a> Rows<'a> {
         }
         // An encrypted file cannot be edited, and an unkeyed checksum would confirm a guess at its content.
         let actual = name_of_content(rows, checksum, self.keys.first().filter(|_| name.ends_with(".enc")));
-        Err(Diagnostic::new(codes::ARCHIVE_MISMATCH, format!("the archive {} has changed", self.path.display()))
+        Err(Problem::new(codes::ARCHIVE_MISMATCH, format!("the archive {} has changed", self.path.display()))
             .cause(format!("its name has the row count and checksum {named}, but its content has {actual}"))
             .hint("restore the file. If you edited it, correct that part of its name"))
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
 use walpost_core::fill::{CommitTimes, Effect, Facts, Plan, Source, plan};
-use walpost_core::problem::Diagnostic;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
@@ -44,7 +44,7 @@ const STATISTICS_STEP: Duration = Duration::from_millis(100);
 /// Why a fill cannot write its checkpoint.
 fn no_table() -> Hint {
     let hint = Hint::new("run ").walpost("init").text(" first, then ").walpost("repair --fill --since TIME");
-    Diagnostic::new(codes::CHECKPOINT_TABLE_MISSING, "the table walpost.checkpoint does not exist").hint(hint).to_line()
+    Problem::new(codes::CHECKPOINT_TABLE_MISSING, "the table walpost.checkpoint does not exist").hint(hint).to_line()
 }
 
 /// The result of analyzing the gap.
@@ -158,9 +158,9 @@ impl LossAnalysis {
         let arguments = ["repair --fill", &options].concat();
         let consent = Hint::new("to fill with the rows that remain, run: ").walpost(arguments);
         let mut reasons = self.obstacles.clone();
-        for (concern, diagnostic) in &self.plan.concerns {
+        for (concern, problem) in &self.plan.concerns {
             if concern.prevents_fill(fill.rows_are_kept) {
-                let reason = diagnostic.to_line();
+                let reason = problem.to_line();
                 reasons.push(if concern.needs_consent() { reason.also(consent.clone()) } else { reason });
             }
         }
@@ -184,7 +184,7 @@ impl LossAnalysis {
 
     fn messages(&self, own: &[Hint], effects: &[Effect]) -> Vec<Hint> {
         let planned = self.plan.concerns.iter().filter(|(concern, _)| effects.contains(&concern.effect()));
-        own.iter().cloned().chain(planned.map(|(_, diagnostic)| diagnostic.to_line())).collect()
+        own.iter().cloned().chain(planned.map(|(_, problem)| problem.to_line())).collect()
     }
 
     /// Returns the number of rows in the gap, if it is known for every outbox.

@@ -57,13 +57,13 @@ impl OutboxAnalysis {
         let Some((access, shape)) = repair::outbox(sql, name).await?.zip(table_shape(sql, name).await?) else {
             return Ok(None);
         };
-        let options = outbox.router.options();
+        let mapping = outbox.router.mapping();
         let time = tables::time_column(settings, outbox, &shape, by).unwrap_or_default();
-        let named = [by, settings.time_column(name), options.table_field_event_timestamp.as_deref()];
+        let named = [by, settings.time_column(name), mapping.timestamp_column.as_deref()];
         let is_guessed = time.is_none() || !named.contains(&time);
         let columns = shape.columns.iter().map(|column| column.name.as_str());
         let timestamps: Vec<&str> = columns.filter(|name| tables::is_timestamp(&shape, name)).collect();
-        let id = Some(options.table_field_event_id.as_str()).filter(|id| shape.kind_of(id).is_some());
+        let id = Some(mapping.id_column.as_str()).filter(|id| shape.kind_of(id).is_some());
         let integer_id = id.filter(|id| is_guessed && shape.kind_of(id).is_some_and(Kind::is_integer));
         let clock = tables::usual_time_column(&shape);
 

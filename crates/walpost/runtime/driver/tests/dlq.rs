@@ -50,7 +50,7 @@ async fn transactional_sink_writes_dead_letters_and_retries_when_full() {
     let stop = until(move || confirmed.confirmed.borrow().contains(&0x2030));
     let driven = fixture.run(|| Checkpointer::of_sink(template()), stop, pending()).await;
     assert_eq!((driven.end.cause, driven.end.unsettled), (Cause::Stopped, 0));
-    assert_eq!(*seen.set_aside.borrow(), (0..20).collect::<Vec<_>>());
+    assert_eq!(*seen.failed.borrow(), (0..20).collect::<Vec<_>>());
     assert_eq!(seen.committed.borrow().iter().map(|(position, _)| *position).collect::<Vec<_>>(), [0x2030]);
     assert!(dlq_store.kept.borrow().is_empty(), "the store must only be read");
 }
@@ -107,7 +107,7 @@ async fn unreadable_requests_are_reported_and_do_not_block_writes() {
             let unread = snapshot.marks_unread.and_then(|(reason, _)| reason);
             if unread.as_deref() == Some("the DLQ store is unreachable; restart it") {
                 let stream = snapshot.link.unwrap();
-                assert_eq!(stream.view.trouble, None, "a failed poll must not hold rows");
+                assert_eq!(stream.view.stall_reason, None, "a failed poll must not hold rows");
                 operator.failing_polls.set(0);
             }
             let is_read_again = operator.failing_polls.get() == 0 && unread.is_none();
@@ -117,7 +117,7 @@ async fn unreadable_requests_are_reported_and_do_not_block_writes() {
         let driven = fixture.run(checkpointer, stop, pending()).await;
         assert_eq!((driven.end.cause, driven.end.unsettled), (Cause::Stopped, 0));
         let kept: Vec<u64> = dlq_store.kept.borrow().iter().map(|entry| entry.identity.ordinal).collect();
-        let kept = if is_transactional { seen.set_aside.borrow().clone() } else { kept };
+        let kept = if is_transactional { seen.failed.borrow().clone() } else { kept };
         assert_eq!(kept, [0, 1, 2]);
     }
 }
@@ -130,7 +130,7 @@ async fn hold_reason_includes_store_remedy() {
     fixture.dlq_store = Some(dlq_store);
     let status = fixture.status.clone();
     let is_reported = move || {
-        let hold = status.read().link.and_then(|stream| stream.view.trouble);
+        let hold = status.read().link.and_then(|stream| stream.view.stall_reason);
         hold.is_some_and(|failure| {
             failure.reason.starts_with("[dlq_store_failed]")
                 && failure.reason.ends_with("the DLQ store is unreachable; restart it")

@@ -88,5 +88,5 @@ async fn fatal_sink_error_ends_session_before_any_record() {
     fixture.broker.verdict = Some(Failure::new(Class::Configuration, "a wrong password"));
     let driven = fixture.run(healthy_store, pending(), pending()).await;
     assert_eq!(driven.end.cause, Cause::Stopped);
-    assert_eq!(driven.sink_verdict.map(|verdict| verdict.reason).as_deref(), Some("a wrong password"));
+    assert_eq!(driven.sink_error.map(|verdict| verdict.reason).as_deref(), Some("a wrong password"));
 }

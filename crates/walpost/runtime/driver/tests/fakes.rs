@@ -4,12 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::rc::Rc;
 
+use walpost_core::dlq::ParkingKey;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked};
 use walpost_core::port::{Checkpoints, DeadLetters, Delivery, Describe, Refusal, Sink, Ticket};
 use walpost_core::position::{Checkpoint, Epoch};
 use walpost_core::protocol::frame::StatusUpdate;
 use walpost_core::record::Record;
 use walpost_core::table::description::Description;
+use walpost_core::table::name_lookup::{NameLookup, NameRequest};
 
 use super::*;
 
@@ -21,7 +23,7 @@ pub(super) struct Seen {
     /// The position of each commit, and how many records were published before it.
     pub(super) committed: RefCell<Vec<(u64, usize)>>,
     /// The rows that the transactional sink dead-lettered, in order.
-    pub(super) set_aside: RefCell<Vec<u64>>,
+    pub(super) failed: RefCell<Vec<u64>>,
     /// The outcomes that the transactional sink recorded, in order.
     pub(super) concluded: RefCell<Vec<(DeadLetterId, Conclusion)>>,
     pub(super) resets: Cell<u32>,
@@ -109,7 +111,7 @@ impl Sink for Broker {
         into.append(&mut self.reports);
     }
 
-    fn verdict(&self) -> Option<Failure> {
+    fn fatal_error(&self) -> Option<Failure> {
         self.verdict.clone()
     }
 
@@ -124,6 +126,10 @@ impl Sink for Broker {
 }
 
 impl TransactionalSink for Broker {
+    fn needs_reopening(&self) -> bool {
+        false
+    }
+
     async fn commit(&mut self, checkpoint: &Checkpoint) -> Result<(), Failure> {
         self.seen.committed.borrow_mut().push((checkpoint.position.get(), self.seen.published.borrow().len()));
         if !self.commit_ends {
@@ -132,9 +138,9 @@ impl TransactionalSink for Broker {
         self.commit_failure.clone().map_or(Ok(()), Err)
     }
 
-    fn set_aside(&mut self, entry: &DeadLetter) -> Result<bool, Refusal> {
+    fn write_dead_letter(&mut self, entry: &DeadLetter) -> Result<bool, Refusal> {
         self.accept_dlq_write()?;
-        self.seen.set_aside.borrow_mut().push(entry.identity.ordinal);
+        self.seen.failed.borrow_mut().push(entry.identity.ordinal);
         Ok(true)
     }
 
@@ -198,6 +204,10 @@ pub(super) struct CatalogError {
 impl Describe for FakeCatalog {
     type Error = CatalogError;
 
+    async fn look_up_name(&mut self, _: &NameRequest) -> Result<NameLookup, CatalogError> {
+        Ok(NameLookup::default())
+    }
+
     async fn describe(&mut self, relation: u32) -> Result<Description, CatalogError> {
         assert_eq!(relation, RELATION);
         self.seen.queries.set(self.seen.queries.get() + 1);
@@ -249,11 +259,15 @@ impl FakeDlq {
 impl DeadLetters for FakeDlq {
     type Error = DlqError;
 
+    async fn are_unparked(&mut self, _: &[ParkingKey]) -> Result<bool, DlqError> {
+        Ok(false)
+    }
+
     async fn inventory(&mut self) -> Result<Inventory, DlqError> {
         Self::attempt(&self.failures).map(|()| Inventory::default())
     }
 
-    async fn set_aside(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
+    async fn write(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
         Self::attempt(&self.failures)?;
         self.batches.set(self.batches.get() + 1);
         self.kept.borrow_mut().extend_from_slice(entries);

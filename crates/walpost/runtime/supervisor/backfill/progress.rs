@@ -71,8 +71,8 @@ impl TransactionalSink for ProgressSink<'_> {
         self.sink.needs_reopening()
     }
 
-    fn set_aside(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal> {
-        self.sink.set_aside(dead_letter)
+    fn write_dead_letter(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal> {
+        self.sink.write_dead_letter(dead_letter)
     }
 
     fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
@@ -101,12 +101,12 @@ impl Sink for ProgressSink<'_> {
         self.sink.begin_drain();
     }
 
-    fn verdict(&self) -> Option<Failure> {
-        self.sink.verdict()
+    fn fatal_error(&self) -> Option<Failure> {
+        self.sink.fatal_error()
     }
 
-    fn away(&self) -> Option<&str> {
-        self.sink.away()
+    fn outage(&self) -> Option<&str> {
+        self.sink.outage()
     }
 
     async fn reset(&mut self) -> Result<(), Failure> {

@@ -42,7 +42,7 @@ impl Supervisor {
 
     /// Opens the DLQ store and reads its inventory, if the policy uses one.
     async fn take_inventory(&self, will_stream: bool) -> Result<(Option<AnyDlq>, Inventory), AttemptEnd> {
-        if !self.session_settings.poison.needs_store() {
+        if !self.session_settings.dlq_policy.needs_store() {
             return Ok((None, Inventory::default()));
         }
         let mut dlq_store = self.open_dlq();

@@ -96,7 +96,7 @@ impl Supervisor {
             Ok(None) => Ok(()),
             Ok(Some(finding)) => Err(AttemptEnd::OrphanedDlq(finding)),
             Err(LookupError::Postgres(error)) => Err(AttemptEnd::Postgres(error)),
-            Err(LookupError::Letters(error)) => Err(self.classify_dlq_error(error)),
+            Err(LookupError::Dlq(error)) => Err(self.classify_dlq_error(error)),
         }
     }
 }

@@ -13,7 +13,7 @@ use walpost_core::problem::text::leading_code;
 use walpost_core::rows::Name;
 
 use super::event::Event;
-use crate::output::Problem;
+use crate::output::ProblemLines;
 use crate::report::repeats;
 use crate::telemetry::closed_route;
 
@@ -122,7 +122,7 @@ impl Story {
                 is_first.then(|| format!("{verb} events from the DLQ").into())
             }
             _ if event.is_problem() => self.problem(event, code, now),
-            _ if !event.text("remedy").is_empty() => Some(Problem::new("note", finding(event, code)).into_text()),
+            _ if !event.text("remedy").is_empty() => Some(ProblemLines::new("note", finding(event, code)).into_text()),
             _ => Some(plain(event).into()),
         }
     }
@@ -192,7 +192,7 @@ impl Story {
                 "status"
             }));
         }
-        Some(Problem::new(label, finding).into_text())
+        Some(ProblemLines::new(label, finding).into_text())
     }
 }
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::*;
-use crate::router::{Extensions, Options, Router};
+use crate::router::{Mapping, Router};
 use crate::table::description::Description;
 use crate::table::name_lookup::Schema;
 use crate::wal::catalog::Lookup;
@@ -29,8 +29,7 @@ impl Fixture {
     fn new(outboxes: &[&str]) -> Self {
         let outbox = |text: &&str| {
             let input = if text.contains('*') { Input::Pattern } else { Input::Table };
-            let extensions = Extensions { input, ..Extensions::default() };
-            let router = Router::new(Options::default()).unwrap().with_extensions(extensions).unwrap();
+            let router = Router::new(Mapping { input, ..Mapping::default() }).unwrap();
             Outbox { table: name(text), router }
         };
         let mut catalog = Catalog::new(outboxes.iter().map(outbox).collect::<Arc<[_]>>());

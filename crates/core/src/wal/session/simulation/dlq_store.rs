@@ -114,15 +114,15 @@ impl DlqStore {
         for Entry { dead_letter, .. } in self.open() {
             if let Some(key) = dead_letter.parking_key.clone() {
                 let place = Place::of(dead_letter.identity, dead_letter.commit_time);
-                let new = || Parked { key: key.clone(), letters: 0, first: place, has_failed: false };
+                let new = || Parked { key: key.clone(), entries: 0, first: place, has_failed: false };
                 let parked = parked.entry(key.clone()).or_insert_with(new);
-                parked.letters += 1;
+                parked.entries += 1;
                 parked.has_failed |= dead_letter.cause.is_root();
                 parked.first = parked.first.earlier(place);
             }
         }
         Inventory {
-            letters: self.open().count() as u64,
+            entries: self.open().count() as u64,
             parked: parked.into_values().collect(),
             roots: self.roots(),
             parked_bytes: self.open().map(|entry| entry.dead_letter.parked_bytes()).sum(),

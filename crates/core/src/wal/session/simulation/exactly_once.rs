@@ -23,7 +23,7 @@ use failures::{FailureHistory, Published};
 
 use super::dlq_store::{DlqStore, event_of};
 use super::oracle::Oracle;
-use super::scenario::{random_settings, with_retries};
+use super::scenario::{random_settings, retry_limits};
 use super::server::{BadRates, Server, Stream};
 use super::shipped::{self, Shipped};
 use super::world::{configured, describe, note, with_registry};
@@ -96,13 +96,13 @@ struct World {
 impl World {
     fn new(seed: u64, trace: Option<Vec<String>>) -> Self {
         let mut random = Random::new(seed);
-        let grouping = TransactionLimits {
+        let transactions = TransactionLimits {
             interval: Duration::from_millis(random.pick(&[0, 20, 500])),
             max_records: random.between(1, 12),
             max_bytes: random.pick(&[500, 100_000]),
             timeout: Duration::from_secs(random.pick(&[1, 60])),
         };
-        let settings = Settings { grouping: Some(grouping), ..random_settings(&mut random) };
+        let settings = Settings { transactions: Some(transactions), ..random_settings(&mut random) };
         let fault_rate = random.pick(&[0, 10, 40, 200]);
         let mut world = Self::of(random, settings, fault_rate, trace);
         if seed >= SHIPPED_SEEDS {
@@ -119,7 +119,7 @@ impl World {
         let stored = Lsn::new(server.insert);
         let seed = random.next();
         let mut oracle = Oracle::default();
-        oracle.is_parking = settings.poison.is_parking();
+        oracle.is_parking = settings.dlq_policy.is_parking();
         let session = Session::new(settings.clone(), configured(false), start(&server, stored, seed), now);
         let stream = Some(server.stream(stored, &mut random));
         Self {
@@ -219,7 +219,7 @@ impl World {
             self.server.write_unrelated(bytes);
         } else {
             let rate = if self.broker.fault_rate > 0 { 25 } else { 0 };
-            let has_unroutable = self.settings.poison.on_bad_row != OnBadRow::Stop;
+            let has_unroutable = self.settings.dlq_policy.on_bad_row != OnBadRow::Stop;
             let bad = BadRates { record_in: rate, row_in: rate, has_unroutable };
             self.server.commit(&mut self.random, &mut self.oracle, bad);
         }
@@ -327,7 +327,7 @@ impl World {
             self.apply(progress);
         }
         let counters = self.session.counters();
-        self.coverage.dead_lettered += counters.set_aside;
+        self.coverage.dead_lettered += counters.failed;
         self.coverage.parked += counters.parked;
         self.coverage.replayed += counters.replayed;
         self.coverage.returned += counters.returned;
@@ -341,20 +341,20 @@ impl World {
         self.has_transaction_failed = false;
         self.sessions += 1;
         self.stale_dlq = self.dlq.clone();
-        let start = Start {
-            lessons: self.bisection.clone(),
+        let mut start = Start {
+            bisection: self.bisection.clone(),
             inventory: self.dlq.inventory(),
             first_ticket: self.next_ticket,
             ..start(&self.server, self.stored, self.random.next())
         };
         note!(self, "connected: {start:?}");
-        let mut options = with_retries(&start);
+        let mut settings = Settings { retry_limits: retry_limits(&start), ..self.settings.clone() };
         let mut outboxes = configured(self.is_config_fixed);
         if let Some(shipped) = &mut self.shipped {
-            options = shipped.begin(options, &start);
+            shipped.begin(&mut settings, &mut start);
             outboxes = with_registry(self.is_config_fixed);
         }
-        self.session = Session::with_options(self.settings.clone(), options, outboxes, start, self.now);
+        self.session = Session::new(settings, outboxes, start, self.now);
         self.stream = Some(self.server.stream(self.stored, &mut self.random));
     }
 
@@ -373,7 +373,11 @@ impl World {
                     assert!(age >= timeout / 2);
                     self.coverage.age_warnings += 1;
                 }
-                Some(Action::Notice(_)) => {}
+                Some(Action::Notice(_) | Action::ReportRename(_)) => {}
+                Some(Action::LookUpName(lookup)) => {
+                    let shipped = self.shipped.as_mut().expect("only these runs follow renames");
+                    shipped.look_up(lookup, self.requested.is_some());
+                }
                 Some(Action::Publish(ticket, record)) => {
                     assert!(self.committing.is_none(), "a record was published during a commit");
                     assert!(!self.has_transaction_failed, "a record was published into a failed transaction");
@@ -390,7 +394,7 @@ impl World {
                     }
                 }
                 Some(Action::Describe(relation, _)) => self.requested = Some(relation),
-                Some(Action::SetAside(ticket, dead_letter)) => {
+                Some(Action::DeadLetter(ticket, dead_letter)) => {
                     assert!(self.committing.is_none(), "a row was dead-lettered during a commit");
                     assert!(!self.has_transaction_failed, "a row was dead-lettered in a failed transaction");
                     let can_complete = self.stream.is_some() || self.stopped_at.is_some();
@@ -433,7 +437,7 @@ impl World {
     /// Does what walpost's own driver does between two polls.
     fn before_poll(&mut self) {
         let Some(shipped) = &mut self.shipped else { return };
-        shipped.take_requests(&mut self.session, self.requested.is_some());
+        shipped.check_pause(&self.session);
         shipped.query(&mut self.session, None);
     }
 
@@ -471,7 +475,7 @@ impl World {
         }
         self.conclude(others);
         self.dlq.check_exactly_once(&self.oracle);
-        self.dlq.check(&self.settings.poison);
+        self.dlq.check(&self.settings.dlq_policy);
         self.stored = progress.position;
         self.reached = self.reached.max(self.stored);
         self.server.check_durable(progress.position, &self.oracle);
@@ -511,7 +515,7 @@ impl World {
     fn check_counts(&self) {
         let inventory = self.dlq.inventory();
         let unwritten = self.session.dispatcher.ledger.dead_lettering().count();
-        assert_eq!(self.session.open_dead_letters(), inventory.letters + unwritten as u64, "open dead letters");
+        assert_eq!(self.session.open_dead_letters(), inventory.entries + unwritten as u64, "open dead letters");
         if unwritten == 0 {
             assert_eq!(self.session.parked_keys(), inventory.parked.len(), "parked keys");
             let [_, roots, parked_bytes] = self.session.dispatcher.dlq.totals();
@@ -531,7 +535,7 @@ impl World {
         let Broker { in_flight, reports, .. } = &self.broker;
         if self.begun.contains(&held.commit_lsn) {
             let since = *self.held_since.get_or_insert(self.now);
-            let timeout = self.settings.grouping.as_ref().unwrap().timeout;
+            let timeout = self.settings.transactions.as_ref().unwrap().timeout;
             let grace = Duration::from_secs(5).min(timeout / 4);
             assert!(self.now.since(since) < grace, "a blocked transaction outlasted the grace period");
         } else {
@@ -557,7 +561,7 @@ impl World {
         if !is_hidden && self.random.one_in(2) {
             self.stale_dlq = self.dlq.clone();
         }
-        let marked = self.stale_dlq.marked(limit, !self.settings.poison.is_parking());
+        let marked = self.stale_dlq.marked(limit, !self.settings.dlq_policy.is_parking());
         let is_stale = |id| !self.dlq.is_open(id);
         self.coverage.stale_marks += marked.iter().filter(|marked| is_stale(marked.id)).count() as u64;
         note!(self, "marked: {:?}", marked.iter().map(|marked| (marked.id, marked.request)).collect::<Vec<_>>());
@@ -570,7 +574,8 @@ impl World {
         self.broker.fault_rate = 0;
         self.broker.closed = Default::default();
         self.is_config_fixed = true;
-        self.settings.poison = Policy { flood_limit: 1000, parked_bytes: 1 << 20, ..self.settings.poison.clone() };
+        self.settings.dlq_policy =
+            Policy { flood_limit: 1000, parked_bytes: 1 << 20, ..self.settings.dlq_policy.clone() };
         self.lose_source();
     }
 
@@ -588,9 +593,9 @@ impl World {
         let ledger = &self.session.dispatcher.ledger;
         let item = ledger.item(report.ticket).filter(|_| ledger.is_in_flight(report.ticket));
         let (Some(item), Err(failure)) = (item, &report.outcome) else { return };
-        let is_waited_for = self.settings.poison.on_closed_route == OnClosedRoute::Hold;
+        let is_waited_for = self.settings.dlq_policy.on_closed_route == OnClosedRoute::Hold;
         let published = match (failure.class, &item.origin) {
-            (Class::Row | Class::Route, Origin::Letter(id)) => Published::Replay(*id),
+            (Class::Row | Class::Route, Origin::Replay(id)) => Published::Replay(*id),
             (Class::Route, Origin::Log(_)) if is_waited_for => return,
             (Class::Row | Class::Route, Origin::Log(_)) => Published::Row(item.identity),
             _ => return,
@@ -639,13 +644,13 @@ impl World {
         note!(self, "ended: {end:?}");
         self.next_ticket = end.next_ticket;
         assert_eq!(end.position, self.session.checkpointed_position(), "the next session must start at the checkpoint");
-        assert_eq!(end.first_owed, None, "a source transaction was committed in part");
+        assert_eq!(end.first_pending, None, "a source transaction was committed in part");
         let Broker { in_flight, transaction, is_broken, .. } = &self.broker;
         let is_clean = in_flight.is_empty() && transaction.len() == 0 && !is_broken;
         assert!(is_clean || end.needs_reset, "uncommitted data would leak into the next transaction");
-        assert!(end.lessons.rows().all(|row| row.commit_lsn >= end.position), "a committed row is still a suspect");
-        self.bisection.clone_from(&end.lessons);
-        let stops = self.settings.poison.on_bad_row == OnBadRow::Stop;
+        assert!(end.bisection.rows().all(|row| row.commit_lsn >= end.position), "a committed row is still a suspect");
+        self.bisection.clone_from(&end.bisection);
+        let stops = self.settings.dlq_policy.on_bad_row == OnBadRow::Stop;
         match &end.cause {
             Cause::Stopped => {
                 let is_late = self.now.since(self.stopped_at.unwrap_or_default()) >= self.settings.drain_timeout;

@@ -6,7 +6,6 @@ use crate::delivery::attempts::{RetryLimit, RetryLimits};
 use crate::dlq::{OnBadRow, OnClosedRoute, Policy};
 use crate::util::random::Random;
 use crate::wal::feedback;
-use crate::wal::session::options::Options;
 use crate::wal::session::{Settings, Start};
 
 /// How often each fault or event occurs. A value of `n` means once in `n` opportunities, and 0 means never.
@@ -124,16 +123,17 @@ pub(super) fn random_settings(random: &mut Random) -> Settings {
         silence_timeout: millis(&[5000, 60_000]),
         drain_timeout: millis(&[500, 10_000]),
         stop_at: None,
-        grouping: None,
+        transactions: None,
         max_records: random.index(12) + 1,
         max_bytes: random.pick(&[600, 1500, 5000]),
-        poison: Policy {
+        dlq_policy: Policy {
             keep: crate::dlq::Keep::Row,
             on_bad_row: random.pick(&[OnBadRow::Park, OnBadRow::Park, OnBadRow::DeadLetter, OnBadRow::Stop]),
             on_closed_route: random.pick(&[OnClosedRoute::Hold, OnClosedRoute::DeadLetter]),
             flood_limit: random.pick(&[1, 1, 2, 5, 100]),
             parked_bytes: random.pick(&[150, 1000, 1 << 20]),
         },
+        ..Settings::default()
     }
 }
 
@@ -222,8 +222,8 @@ impl Coverage {
     }
 }
 
-/// Returns the options that every run has. A quarter of the sessions retry a rejected record once.
-pub(super) fn with_retries(start: &Start) -> Options {
+/// Returns the retry limits of a session. A quarter of the sessions retry a rejected record once.
+pub(super) fn retry_limits(start: &Start) -> RetryLimits {
     let limit = RetryLimit { attempts: (start.first_ticket.0 % 4 == 1).then_some(2), time: None };
-    Options { retry_limits: RetryLimits { row: limit, route: limit }, ..Options::default() }
+    RetryLimits { row: limit, route: limit }
 }

@@ -1,4 +1,4 @@
-//! Drives a session as walpost's own driver does: with options, lookups of names, and a schema registry.
+//! Drives a session as walpost's own driver does: with all settings, lookups of names, and a schema registry.
 //!
 //! The other runs use a session as a library may, with only the released actions. This part has its own random numbers,
 //! so that it does not change those runs.
@@ -10,7 +10,7 @@ use std::num::NonZeroU64;
 use super::server::{self, Server, TABLES};
 use crate::delivery::throttle::RateLimit;
 use crate::diagnostics::failure::{Class, Failure};
-use crate::diagnostics::row_error::RowError;
+use crate::diagnostics::route_error::{PendingSchema, RouteError};
 use crate::dlq::deferral::UnlistedTable;
 use crate::port::Ticket;
 use crate::protocol::frame::Frame;
@@ -22,8 +22,7 @@ use crate::table::TableName;
 use crate::table::description::Description;
 use crate::table::name_lookup::{Location, NameLookup, NameRequest, Schema, Schemas, Snapshot};
 use crate::util::random::Random;
-use crate::wal::session::options::{Options, Request};
-use crate::wal::session::{Session, Start};
+use crate::wal::session::{Session, Settings, Start};
 
 /// The name that PostgreSQL 14 and 15 keep sending for the first outbox after its schema was renamed.
 const FORMER_SCHEMA: &str = "staging";
@@ -46,11 +45,12 @@ impl Transform for Registry {
         Columns::default()
     }
 
-    fn apply(&self, _: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RowError> {
+    fn apply(&self, _: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RouteError> {
         if IS_REGISTRY_DOWN.get() {
-            return Err(RowError::pending("[registry_unavailable] the registry is down"));
+            let reason = "[registry_unavailable] the registry is down".to_owned();
+            return Err(RouteError::Pending(PendingSchema { reason, is_missing: false }));
         }
-        route(None)
+        Ok(route(None)?)
     }
 }
 
@@ -93,11 +93,11 @@ impl Coverage {
 
 /// Adds an unlisted table that gets no rows, and a former name that has no dead letters. Neither may change what
 /// becomes of another table's rows. The session's unit tests cover rows and dead letters under those names.
-fn add_idle_tables(options: &mut Options) {
+fn add_idle_tables(start: &mut Start) {
     let table = TableName { schema: "public".to_owned(), table: "next_outbox".to_owned() };
-    options.unlisted_tables.push(UnlistedTable { table, id_column: None, route_column: None, key_column: None });
+    start.unlisted_tables.push(UnlistedTable { table, id_column: None, route_column: None, key_column: None });
     let former_name = TableName { schema: FORMER_SCHEMA.to_owned(), table: TABLES[0].2.to_owned() };
-    options.dlq_table_names.entry(TABLES[0].0).or_default().insert(former_name);
+    start.dlq_table_names.entry(TABLES[0].0).or_default().insert(former_name);
 }
 
 impl Shipped {
@@ -114,8 +114,8 @@ impl Shipped {
         }
     }
 
-    /// Draws the options of the next session, and the kind of its server.
-    pub(super) fn begin(&mut self, options: Options, start: &Start) -> Options {
+    /// Draws the settings of the next session, and the kind of its server.
+    pub(super) fn begin(&mut self, settings: &mut Settings, start: &mut Start) {
         // A lookup belongs to its session, so the next one gets no answer to it.
         self.lookup = None;
         self.has_awaited_schema = false;
@@ -126,12 +126,12 @@ impl Shipped {
         if self.has_faults && self.random.one_in(5) {
             rate_limit.events = NonZeroU64::new(self.random.pick(&[5, 50]));
         }
-        let small_dlq = self.random.pick(&[0, 0, 2, 500]);
-        let mut options = Options { rate_limit, follows_renames: true, small_dlq, ..options };
+        settings.rate_limit = rate_limit;
+        settings.small_dlq = self.random.pick(&[0, 0, 2, 500]);
+        settings.follows_renames = true;
         if self.random.one_in(3) {
-            add_idle_tables(&mut options);
+            add_idle_tables(start);
         }
-        options
     }
 
     /// Returns the position at which the next session stops by itself, and whether it then waits for a request.
@@ -151,13 +151,14 @@ impl Shipped {
         }
     }
 
-    /// Takes the session's requests. `is_describing` is whether another query of the catalog is outstanding.
-    pub(super) fn take_requests(&mut self, session: &mut Session, is_describing: bool) {
-        while let Some(request) = session.next_request() {
-            let Request::LookUpName(lookup) = request else { continue };
-            assert!(!is_describing && self.lookup.is_none(), "a query of the catalog is already outstanding");
-            self.lookup = Some(lookup);
-        }
+    /// Takes a lookup. `is_describing` is whether another query of the catalog is outstanding.
+    pub(super) fn look_up(&mut self, lookup: NameRequest, is_describing: bool) {
+        assert!(!is_describing && self.lookup.is_none(), "a query of the catalog is already outstanding");
+        self.lookup = Some(lookup);
+    }
+
+    /// Checks that the session reads nothing while a row waits.
+    pub(super) fn check_pause(&mut self, session: &Session) {
         let is_paused = self.lookup.is_some() || session.decoder.schema_wait.is_some();
         assert!(!is_paused || !session.wants_frames(), "frames are accepted while a row waits");
         if session.decoder.schema_wait.is_some() && !std::mem::replace(&mut self.has_awaited_schema, true) {
@@ -208,7 +209,7 @@ impl Shipped {
     /// Asks what the driver asks for its log and its metrics, and checks that the answers agree.
     pub(super) fn query(&mut self, session: &mut Session, in_flight: Option<Ticket>) {
         assert!(session.take_lossy_values().is_empty(), "every simulated value is preserved");
-        assert_eq!(session.is_transactional(), session.settings.grouping.is_some());
+        assert_eq!(session.is_transactional(), session.settings.transactions.is_some());
         assert!(session.wants_frames() || session.is_waiting_for_sink(), "the sink is not hurried");
         assert!(session.is_rejection(&Failure::new(Class::Row, "")), "the policy does not apply to a bad row");
         self.coverage.rate_limits += u64::from(!session.rate_limited().is_zero());

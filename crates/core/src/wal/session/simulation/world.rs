@@ -8,10 +8,11 @@ use super::broker::Broker;
 use super::dlq_store::{self, DlqStore, StoreAnswer, StoreCommand};
 use super::model::SessionModel;
 use super::oracle::{Defect, Oracle};
-use super::scenario::{Coverage, Rates, random_settings, with_retries};
+use super::scenario::{Coverage, Rates, random_settings, retry_limits};
 use super::server::{OTHER_ROUTES, Server, Stream, TABLES, TOPICS};
 use super::shipped::{Registry, Shipped};
 use super::{DEFERRING_SEEDS, ISOLATING_SEEDS, SHIPPED_SEEDS};
+use crate::delivery::attempts::RetryLimits;
 use crate::diagnostics::failure::Class;
 use crate::dlq::{Inventory, Marked, OnBadRow, OnClosedRoute, Request};
 use crate::port::Delivery;
@@ -20,12 +21,11 @@ use crate::protocol::frame::{Frame, Keepalive};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::Message;
 use crate::router::outbox::{Outbox, Outboxes};
-use crate::router::{Extensions, Options, Router};
+use crate::router::{Mapping, Router};
 use crate::table::TableName;
 use crate::table::description::Description;
 use crate::time::{Moment, Timestamp};
 use crate::util::random::Random;
-use crate::wal::session::options::Options as SessionOptions;
 use crate::wal::session::{Action, Cause, End, Session, SessionError, Settings, Start};
 
 /// A session and all the simulated components around it.
@@ -95,8 +95,8 @@ impl World {
         let rates = Rates::new(&mut random);
         let defers = seed % ISOLATING_SEEDS >= DEFERRING_SEEDS;
         if defers {
-            settings.poison.on_bad_row = OnBadRow::Park;
-            settings.poison.on_closed_route = OnClosedRoute::Hold;
+            settings.dlq_policy.on_bad_row = OnBadRow::Park;
+            settings.dlq_policy.on_closed_route = OnClosedRoute::Hold;
         }
         let mut world = Self::of(random, settings, rates, trace);
         world.dlq.defers = defers;
@@ -104,23 +104,22 @@ impl World {
         world.broker.isolates_keys = seed >= ISOLATING_SEEDS;
         world.shipped = (seed % DEFERRING_SEEDS >= SHIPPED_SEEDS).then(|| Shipped::new(seed));
         let start = world.first_start.clone();
-        world.session = world.new_session(SessionOptions::default(), start);
+        world.session = world.new_session(RetryLimits::default(), start);
         world
     }
 
-    fn new_session(&mut self, mut options: SessionOptions, start: Start) -> Session {
-        options.isolates_keys = self.broker.isolates_keys;
-        options.deferral = self.dlq.deferral(&self.oracle);
-        let mut settings = self.settings.clone();
+    fn new_session(&mut self, retry_limits: RetryLimits, mut start: Start) -> Session {
+        let mut settings = Settings { retry_limits, isolates_keys: self.broker.isolates_keys, ..self.settings.clone() };
+        start.deferral = self.dlq.deferral(&self.oracle);
         let Some(shipped) = &mut self.shipped else {
-            return Session::with_options(settings, options, configured(self.is_config_fixed), start, self.now);
+            return Session::new(settings, configured(self.is_config_fixed), start, self.now);
         };
-        let mut options = shipped.begin(options, &start);
+        shipped.begin(&mut settings, &mut start);
         if let Some((position, awaits_stop)) = shipped.last_position(&self.server) {
             settings.stop_at = Some(position);
-            options.awaits_stop = awaits_stop;
+            settings.awaits_stop = awaits_stop;
         }
-        Session::with_options(settings, options, with_registry(self.is_config_fixed), start, self.now)
+        Session::new(settings, with_registry(self.is_config_fixed), start, self.now)
     }
 
     pub(super) fn of(mut random: Random, settings: Settings, rates: Rates, trace: Option<Vec<String>>) -> Self {
@@ -131,7 +130,7 @@ impl World {
         let start = Start::at(position, Timeline(server.timeline), seed);
         let session = Session::new(settings.clone(), configured(false), start.clone(), now);
         let mut oracle = Oracle::default();
-        oracle.is_parking = settings.poison.is_parking();
+        oracle.is_parking = settings.dlq_policy.is_parking();
         let stream = Some(server.stream(position, &mut random));
         Self {
             broker: Broker::new(&mut random),
@@ -186,6 +185,11 @@ impl World {
                         self.session.refused(ticket, refusal, self.now);
                     }
                 }
+                Some(Action::LookUpName(lookup)) => {
+                    let shipped = self.shipped.as_mut().expect("only these runs follow renames");
+                    shipped.look_up(lookup, self.catalog.requested.is_some());
+                }
+                Some(Action::ReportRename(rename)) => note!(self, "renamed: {rename:?}"),
                 Some(Action::Describe(relation, table)) => {
                     note!(self, "describe {table}");
                     let is_for_replay = self.session.dispatcher.dlq.awaits_description_of(relation);
@@ -195,7 +199,7 @@ impl World {
                     assert!(self.catalog.requested.is_none() && !is_looking_up, "a query is already outstanding");
                     self.catalog.requested = Some(relation);
                 }
-                Some(Action::SetAside(ticket, dead_letter)) => {
+                Some(Action::DeadLetter(ticket, dead_letter)) => {
                     let event = dlq_store::event_of(&dead_letter);
                     note!(self, "dead-letter {ticket:?}, event {event}: {:?}", dead_letter.cause);
                     self.submit(StoreCommand::DeadLetter(ticket, dead_letter));
@@ -238,13 +242,13 @@ impl World {
     /// Does what walpost's own driver does between two polls.
     fn before_poll(&mut self) {
         let Some(shipped) = &mut self.shipped else { return };
-        shipped.take_requests(&mut self.session, self.catalog.requested.is_some());
+        shipped.check_pause(&self.session);
         shipped.query(&mut self.session, self.model.in_flight.first().copied());
         if self.broker.is_down {
             self.session.note_outage();
         }
         // The next poll stops a session that has settled everything before its last position.
-        if self.session.has_settled_until_stop_at() && !self.session.awaits_stop {
+        if self.session.has_settled_until_stop_at() && !self.session.settings.awaits_stop {
             self.model.ending_since.get_or_insert(self.now);
             self.model.was_stopped = true;
         }
@@ -252,7 +256,7 @@ impl World {
 
     pub(super) fn check(&mut self) {
         self.model.check(&self.session, &self.settings);
-        self.dlq.check(&self.settings.poison);
+        self.dlq.check(&self.settings.dlq_policy);
         self.check_counts();
         let stall = self.session.stall_reason();
         let is_held = stall.is_some_and(|stall| stall.reason.contains("walpost dlq list"));
@@ -267,7 +271,7 @@ impl World {
         if tracker.has_unsaved_conclusions() {
             return;
         }
-        let Inventory { letters: open, parked, roots, parked_bytes } = self.dlq.inventory();
+        let Inventory { entries: open, parked, roots, parked_bytes } = self.dlq.inventory();
         let (counted, stored) = (tracker.totals(), [open, roots, parked_bytes]);
         assert!(
             counted.iter().zip(&stored).all(|(counted, stored)| counted >= stored),
@@ -326,7 +330,7 @@ impl World {
         if self.dlq.is_down || !self.session.wants_marked() {
             return;
         }
-        let marked = self.dlq.marked(limit, !self.settings.poison.is_parking());
+        let marked = self.dlq.marked(limit, !self.settings.dlq_policy.is_parking());
         for Marked { id, request, letter: dead_letter, .. } in &marked {
             note!(self, "{id:?} is marked: {request:?}");
             let event = dlq_store::event_of(dead_letter);
@@ -379,7 +383,7 @@ impl World {
 
     fn settle(&mut self, delivery: Delivery, is_awaited: bool) {
         let before = self.session.counters().stale_reports;
-        self.session.delivery_timed(delivery, self.now);
+        self.session.delivery_reported(delivery, self.now);
         let is_stale = self.session.counters().stale_reports > before;
         assert_ne!(is_awaited, is_stale, "a stale report was applied, or a valid one was ignored");
         self.check();
@@ -487,7 +491,7 @@ impl World {
     fn on_end(&mut self, end: &End) {
         note!(self, "ended: {end:?}");
         assert_eq!(end.unsettled as u64, self.model.unsettled(&self.session), "unsettled rows");
-        assert_eq!(end.out, self.model.in_flight.len(), "records in flight");
+        assert_eq!(end.in_flight, self.model.in_flight.len(), "records in flight");
         assert_eq!(end.position, self.session.watermark(), "start position of the next session");
         let is_saved = end.position == self.session.checkpointed_position();
         let is_partial = end.is_within_transaction();
@@ -548,14 +552,14 @@ impl World {
         };
         let event = self.oracle.events.iter_mut().find(is_this_row).expect("the undeliverable row was committed");
         assert!(event.is_bad, "a good row was treated as bad: {identity:?}");
-        assert_eq!(self.settings.poison.on_bad_row, OnBadRow::Stop, "the policy was to dead-letter {identity:?}");
+        assert_eq!(self.settings.dlq_policy.on_bad_row, OnBadRow::Stop, "the policy was to dead-letter {identity:?}");
         event.is_bad = false;
         self.coverage.bad_rows += 1;
     }
 
     /// Simulates an operator who fixes the configuration after a row stopped the relay.
     fn on_bad_row(&mut self, identity: Identity) {
-        assert_eq!(self.settings.poison.on_bad_row, OnBadRow::Stop, "the policy was to dead-letter {identity:?}");
+        assert_eq!(self.settings.dlq_policy.on_bad_row, OnBadRow::Stop, "the policy was to dead-letter {identity:?}");
         let place = (identity.commit_lsn, identity.ordinal);
         let event = self.oracle.events.iter().find(|event| event.place() == place && !event.is_lost);
         assert_eq!(event.and_then(|event| event.defect), Some(Defect::Column), "not a bad row: {identity:?}");
@@ -586,7 +590,7 @@ impl World {
             needs_reset = self.broker.finish_reset(&mut self.oracle, &mut self.random).is_err();
         }
         if end.unsettled > 0 {
-            let Identity { commit_lsn, ordinal, .. } = end.first_owed.expect("the first unsettled row is known");
+            let Identity { commit_lsn, ordinal, .. } = end.first_pending.expect("the first unsettled row is known");
             self.oracle.allow_duplicates_from(commit_lsn, ordinal);
             self.oracle.forbid_duplicates_of(&end.settled_ahead);
             self.coverage.undrained += 1;
@@ -594,7 +598,7 @@ impl World {
         self.begin(&Start {
             checkpointed: self.session.checkpointed_position(),
             commit_time: end.commit_time,
-            first_owed: end.first_owed,
+            first_pending: end.first_pending,
             settled_ahead: Arc::clone(&end.settled_ahead),
             first_ticket: end.next_ticket,
             ..Start::at(end.position, Timeline(1), 0)
@@ -607,7 +611,7 @@ impl World {
         self.dlq.fail(&mut self.oracle, &mut self.random);
         self.session.dispatcher.ledger.dead_lettering().for_each(|identity| self.oracle.delay(identity));
         let counters = self.session.counters();
-        self.coverage.dead_lettered += counters.set_aside;
+        self.coverage.dead_lettered += counters.failed;
         self.coverage.parked += counters.parked;
         self.coverage.replayed += counters.replayed;
         self.coverage.returned += counters.returned;
@@ -628,7 +632,7 @@ impl World {
             note!(self, "promoted: timeline {}, the WAL continues at {:X}", self.server.timeline, self.server.insert);
             self.coverage.promotions += 1;
             // On the new timeline, a partly delivered transaction is indistinguishable from another one at its LSN.
-            if let Some(first) = start.first_owed {
+            if let Some(first) = start.first_pending {
                 self.oracle.allow_duplicates_from(first.commit_lsn, 0);
             }
         }
@@ -640,8 +644,8 @@ impl World {
         let retraces_from = (start.commit_time.is_some() && slot < start.checkpointed).then_some(slot);
         let start = Start { timeline, inventory, retraces_from, seed: self.random.next(), ..start.clone() };
         note!(self, "connected: {start:?}");
-        let options = if self.dlq.defers { SessionOptions::default() } else { with_retries(&start) };
-        self.session = self.new_session(options, start.clone());
+        let limits = if self.dlq.defers { RetryLimits::default() } else { retry_limits(&start) };
+        self.session = self.new_session(limits, start.clone());
         self.dlq.session_began();
         self.model = SessionModel::new(&start, &self.session, self.now);
         // Either position is valid, because the session skips transactions before its start position.
@@ -698,17 +702,15 @@ pub(super) fn with_registry(is_config_fixed: bool) -> Outboxes {
 
 fn with_options(pairs: &[(&str, &str)]) -> Outboxes {
     let outbox = |place: usize| {
-        let options = Options::from_pairs(pairs.iter().copied()).expect("the options are known").options;
-        let mut extensions = Extensions::default();
+        let mut mapping = Mapping::from_pairs(pairs.iter().copied()).expect("the options are known").options;
         if place == 1 {
             for (route, topic) in OTHER_ROUTES.into_iter().zip(TOPICS) {
-                extensions.route_mapping.topics.insert(route.to_owned(), format!("outbox.event.{topic}"));
+                mapping.route_mapping.topics.insert(route.to_owned(), format!("outbox.event.{topic}"));
             }
         }
-        let router = Router::new(options).expect("the options are valid");
         Outbox {
             table: TableName { schema: TABLES[place].1.to_owned(), table: TABLES[place].2.to_owned() },
-            router: router.with_extensions(extensions).expect("the topics are valid"),
+            router: Router::new(mapping).expect("the topics are valid"),
         }
     };
     Arc::from([outbox(0), outbox(1)])

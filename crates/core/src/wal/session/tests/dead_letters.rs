@@ -3,8 +3,8 @@
 use super::*;
 use crate::delivery::dispatcher::{REPLAY_SPAN, SPAN};
 
-fn with_policy(poison: Policy) -> Settings {
-    Settings { poison, ..Settings::default() }
+fn with_policy(dlq_policy: Policy) -> Settings {
+    Settings { dlq_policy, ..Settings::default() }
 }
 
 fn parked() -> dlq::Cause {

@@ -53,7 +53,7 @@ fn row_before_description_ends_session_unpublished() {
     assert_eq!(driver.session.counters().events, 1);
     let end = driver.end();
     assert_eq!(
-        (end.cause, end.first_owed.map(|first| first.ordinal)),
+        (end.cause, end.first_pending.map(|first| first.ordinal)),
         (Cause::Broken(SessionError::NotReady), Some(1))
     );
 }
@@ -127,7 +127,7 @@ fn stop_inside_transaction_waits_for_description_and_commit() {
         driver.commit(0x2000, 0x2030).deliver(1);
         assert_eq!(driver.poll_all(), [Polled::Checkpoint(0x2030)]);
         let end = driver.checkpoint_succeeds().end();
-        assert_eq!((end.cause, end.unsettled, end.first_owed), (Cause::Stopped, 0, None));
+        assert_eq!((end.cause, end.unsettled, end.first_pending), (Cause::Stopped, 0, None));
     }
 }
 

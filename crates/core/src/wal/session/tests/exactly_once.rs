@@ -4,13 +4,13 @@ use super::*;
 
 fn settings() -> Settings {
     let interval = Duration::from_secs(60);
-    let grouping =
+    let transactions =
         TransactionLimits { interval, max_records: 1000, max_bytes: 1 << 20, timeout: Duration::from_secs(60) };
-    Settings { grouping: Some(grouping), ..Settings::default() }
+    Settings { transactions: Some(transactions), ..Settings::default() }
 }
 
 fn with_flood_limit(flood_limit: u64) -> Settings {
-    Settings { poison: Policy { flood_limit, ..Policy::default() }, ..settings() }
+    Settings { dlq_policy: Policy { flood_limit, ..Policy::default() }, ..settings() }
 }
 
 impl Driver {
@@ -88,7 +88,7 @@ fn next_session_dead_letters_row_that_failed_alone() {
     let parked = Polled::DeadLetter(8, dlq::Cause::Parked);
     assert_eq!(third.poll_and_accept(), [parked, Polled::Commit(0x3030)], "the next row has the same key");
     third.commit_succeeds().lose_source();
-    assert_eq!(*third.end().lessons, Bisection::default(), "committed suspects are forgotten");
+    assert_eq!(*third.end().bisection, Bisection::default(), "committed suspects are forgotten");
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn splits_failed_batch_across_sessions() {
     }
     let end = third.fail(30, Class::Row).end();
     let row = |ordinal| Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x2000), ordinal };
-    assert_eq!(end.lessons.rejection(row(6)), Some(&row_cause("it failed")), "{end:?}");
+    assert_eq!(end.bisection.rejection(row(6)), Some(&row_cause("it failed")), "{end:?}");
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn unreachable_sink_creates_no_suspects() {
             driver.fail(ticket, class);
         }
         let end = driver.end();
-        assert_eq!(*end.lessons, Bisection::default());
+        assert_eq!(*end.bisection, Bisection::default());
         assert_eq!(driver.next(&end, 1).transaction(0x2000, 6).poll_all(), publications(6..12), "{class:?}");
     }
 }
@@ -249,7 +249,7 @@ fn ignores_stale_mark_of_closed_dead_letter() {
 
 #[test]
 fn remembers_closed_dead_letters_only_while_marks_may_be_stale() {
-    let inventory = Inventory { letters: 9, roots: 9, parked: Vec::new(), ..start_with_dead_letter().inventory };
+    let inventory = Inventory { entries: 9, roots: 9, parked: Vec::new(), ..start_with_dead_letter().inventory };
     let mut driver = Driver::at(Start { inventory, ..start() }, settings());
     let from = |first: i64, count: i64| {
         let ids = (first..first + count).map(DeadLetterId);
@@ -381,8 +381,8 @@ fn changed_row_is_sent_once_although_its_old_values_were_rejected() {
 
 #[test]
 fn pipelines_replays_of_a_key_and_stops_after_a_returned_one() {
-    let mut inventory = Inventory { letters: 2, roots: 2, ..start_with_dead_letter().inventory };
-    inventory.parked[0].letters = 2;
+    let mut inventory = Inventory { entries: 2, roots: 2, ..start_with_dead_letter().inventory };
+    inventory.parked[0].entries = 2;
     let both = || {
         let mut both = marked(Request::Replay);
         both.extend(
@@ -440,7 +440,7 @@ fn retries_dead_letter_after_short_delay_if_sink_is_full() {
 
 #[test]
 fn writes_nothing_to_dlq_during_commit() {
-    let mut driver = Driver::at(start_with_dead_letter(), Settings { poison: Policy::default(), ..settings() });
+    let mut driver = Driver::at(start_with_dead_letter(), Settings { dlq_policy: Policy::default(), ..settings() });
     driver.keepalive(0x2000, false).begin(0x2000).rows(1).commit(0x2000, 0x2030);
     assert_eq!(driver.poll_and_accept(), [Polled::DeadLetter(0, dlq::Cause::Parked), Polled::Commit(0x2030)]);
     driver.begin(0x3000).bad_row("1").commit(0x3000, 0x3030).mark(Request::Drop);
@@ -489,7 +489,7 @@ fn withdrawn_refusal_waits_for_report_of_failed_record() {
         assert_eq!(driver.poll_and_accept(), [], "the session neither resets the sink nor ends yet");
         let end = driver.fail(0, Class::Row).end();
         assert!(matches!(end.cause, Cause::Aborted(Some(identity), _) if identity.ordinal == 0), "{end:?}");
-        assert_eq!(end.lessons.rows().map(|row| row.ordinal).collect::<Vec<_>>(), [0]);
+        assert_eq!(end.bisection.rows().map(|row| row.ordinal).collect::<Vec<_>>(), [0]);
     }
     let mut driver = Driver::with(settings());
     driver.begin(0x2000).rows(1);
@@ -593,8 +593,8 @@ fn stop_waits_for_commit_of_replay() {
 #[test]
 fn warns_once_at_half_of_transaction_timeout() {
     let timeout = Duration::from_secs(10);
-    let grouping = settings().grouping.map(|grouping| TransactionLimits { timeout, ..grouping });
-    let mut driver = Driver::with(Settings { grouping, ..settings() });
+    let transactions = settings().transactions.map(|transactions| TransactionLimits { timeout, ..transactions });
+    let mut driver = Driver::with(Settings { transactions, ..settings() });
     let old = |age| vec![Polled::Notice(Notice::GroupOld(age, timeout))];
     let notices_after = |driver: &mut Driver, wait: Duration| -> Vec<Polled> {
         let polled = driver.wait(wait).poll_all().into_iter();
@@ -623,12 +623,12 @@ fn backlog_transaction_grows_for_tenth_of_lag_but_stays_below_timeout() {
         (100, 2_000, 3_600_000, 500),
         (5_000, 60_000, 3_600_000, 5_000),
     ] {
-        let grouping = settings().grouping.map(|grouping| TransactionLimits {
+        let transactions = settings().transactions.map(|transactions| TransactionLimits {
             interval: ms(interval),
             timeout: ms(timeout),
-            ..grouping
+            ..transactions
         });
-        let mut driver = Driver::with(Settings { grouping, ..settings() });
+        let mut driver = Driver::with(Settings { transactions, ..settings() });
         // The frames' server time is 0.
         let commit_time = Timestamp::from_postgres_micros(-delay_ms * 1_000);
         let mut is_added_after = |wait, commit_lsn| {

@@ -122,7 +122,7 @@ fn protocol_violation_ends_session_without_advancing_watermark() {
         assert_eq!(driver.watermark(), if is_complete { 0x2030 } else { 0x1530 });
         let end = driver.checkpoint_succeeds().end();
         assert_eq!(end.cause, Cause::Broken(SessionError::Protocol(error)));
-        assert_eq!(end.first_owed.map(|first| first.ordinal), if is_complete { None } else { Some(1) });
+        assert_eq!(end.first_pending.map(|first| first.ordinal), if is_complete { None } else { Some(1) });
     }
 }
 
@@ -167,5 +167,5 @@ fn unconvertible_row_ends_session_and_is_named_in_error() {
     for part in ["cannot publish a row of public.outbox (id 00000000-0000-4000-8000-", "commit 0/2000, insert 2"] {
         assert!(message.contains(part), "{message}");
     }
-    assert_eq!(end.first_owed.map(|first| first.ordinal), Some(1), "the next session reads the row again");
+    assert_eq!(end.first_pending.map(|first| first.ordinal), Some(1), "the next session reads the row again");
 }

@@ -19,7 +19,10 @@ fn stop_finishes_transaction_then_checkpoints_and_confirms() {
     driver.checkpoint_succeeds();
     assert_eq!(driver.poll(), Some(Polled::Confirm(0x2030)));
     let end = driver.end();
-    assert_eq!((end.cause, end.position, end.unsettled, end.first_owed), (Cause::Stopped, Lsn::new(0x2030), 0, None));
+    assert_eq!(
+        (end.cause, end.position, end.unsettled, end.first_pending),
+        (Cause::Stopped, Lsn::new(0x2030), 0, None)
+    );
 }
 
 #[test]
@@ -38,7 +41,7 @@ fn stop_ends_at_drain_timeout() {
     assert_eq!(driver.poll_all_except(START), [Polled::Checkpoint(0x2030)]);
     driver.checkpoint_succeeds().wait(Duration::from_secs(1));
     let end = driver.end();
-    assert_eq!((end.cause, end.unsettled, end.out, end.needs_reset), (Cause::Stopped, 2, 2, true));
+    assert_eq!((end.cause, end.unsettled, end.in_flight, end.needs_reset), (Cause::Stopped, 2, 2, true));
     assert_eq!(driver.session.confirmed().get(), 0x2030);
 }
 
@@ -105,7 +108,7 @@ fn lost_slot_withdraws_records_and_retries_none() {
         assert_eq!(driver.poll_all(), [Polled::Reset], "the fourth row is not published");
         driver.reset_succeeds().deliver(0).fail(1, Class::Sink).fail(2, Class::Withdrawn);
         let end = driver.end();
-        assert_eq!((end.unsettled, end.out, end.needs_reset), (3, 0, false));
+        assert_eq!((end.unsettled, end.in_flight, end.needs_reset), (3, 0, false));
         let mut next = driver.next(&end, 1);
         assert_eq!(next.transaction(0x2000, 4).poll_all(), publications([4, 5, 6]), "the first row stays settled");
     }
@@ -126,7 +129,7 @@ fn ordinals_count_rows_of_every_table() {
     let mut driver = Driver::new();
     driver.begin(0x2000).foreign_row().rows(1).foreign_row().poll_all();
     let end = driver.deliver(0).lose_source().end();
-    assert_eq!(end.first_owed.map(|first| first.ordinal), Some(3));
+    assert_eq!(end.first_pending.map(|first| first.ordinal), Some(3));
     let mut next = driver.next(&end, 1);
     next.begin(0x2000).foreign_row().rows(1).foreign_row().rows(1);
     assert_eq!(next.poll_all(), publications([1]));
@@ -144,13 +147,13 @@ fn remembers_partial_transaction_across_short_connections() {
             next.begin(0x2000).rows(rows);
         }
         let again = next.lose_source().end();
-        assert_eq!(again.first_owed, end.first_owed);
+        assert_eq!(again.first_pending, end.first_pending);
         (driver, end) = (next, again);
     }
     let mut last = driver.next(&end, 1);
     assert_eq!(last.transaction(0x2000, 3).poll_all(), publications([2]));
     let end = last.deliver(2).lose_source().end();
-    assert_eq!(end.first_owed, None, "the transaction is complete");
+    assert_eq!(end.first_pending, None, "the transaction is complete");
 }
 
 #[test]
@@ -201,8 +204,8 @@ fn row_waiting_for_room_counts_as_unsettled() {
     let mut driver = Driver::with(Settings { max_bytes: 1000, ..Settings::default() });
     driver.begin(0x2000).row_of(500).row_of(500).poll_all();
     let end = driver.lose_source().wait(Duration::from_secs(10)).end();
-    assert_eq!((end.unsettled, end.out), (2, 1));
-    assert_eq!(end.first_owed.map(|first| first.ordinal), Some(0));
+    assert_eq!((end.unsettled, end.in_flight), (2, 1));
+    assert_eq!(end.first_pending.map(|first| first.ordinal), Some(0));
 }
 
 #[test]
@@ -259,8 +262,8 @@ fn reads_nothing_when_starting_at_stop_position() {
     let beyond = Session::new(stopping_at(START + 1), outboxes(), start(), NOW);
     assert!(beyond.wants_frames());
     // The previous session published part of a transaction at the stop position.
-    let first_owed = Some(Identity { timeline: Timeline(1), commit_lsn: Lsn::new(START), ordinal: 1 });
-    let within = Session::new(stopping_at(START), outboxes(), Start { first_owed, ..start() }, NOW);
+    let first_pending = Some(Identity { timeline: Timeline(1), commit_lsn: Lsn::new(START), ordinal: 1 });
+    let within = Session::new(stopping_at(START), outboxes(), Start { first_pending, ..start() }, NOW);
     assert!(within.wants_frames());
 }
 
@@ -294,6 +297,6 @@ fn long_suspension_stops_publishing_and_requires_sink_reset() {
     driver.rows(1);
     driver.now = driver.now.after(Settings::default().silence_timeout);
     let end = driver.end();
-    assert_eq!((end.cause, end.out, end.needs_reset), (Cause::Silent, 2, true));
+    assert_eq!((end.cause, end.in_flight, end.needs_reset), (Cause::Silent, 2, true));
     assert_eq!(end.unsettled, 3);
 }

@@ -47,7 +47,7 @@ fn summarized_index_matches_detailed_index_at_each_step() {
     topic.conclude(ids[5], &Conclusion::Dropped);
     compare(&topic);
     // A writer that missed the end writes the document again, and an operator marks it too late.
-    topic.set_aside(&dead_letter(0, Some("a"), bad()));
+    topic.write_dead_letter(&dead_letter(0, Some("a"), bad()));
     compare(&topic);
     topic.mark(ids[0], Mark::Replay);
     compare(&topic);
@@ -74,18 +74,18 @@ fn reopened_dead_letter_triggers_a_reread() {
     };
     topic.conclude(ids[0], &Conclusion::Sent);
     topic.index = relay_index(&topic);
-    assert_eq!((topic.index.summarized(), topic.index.inventory().letters), (1, 5));
+    assert_eq!((topic.index.summarized(), topic.index.inventory().entries), (1, 5));
     // A relay that was frozen during the replay now records that the replay failed.
     let (generation, returned) = (topic.index.generation(), topic.records.state_record(&row, &before, later(3)));
     topic.append(vec![returned]);
     assert_eq!(topic.index.generation(), generation + 1);
     topic.read();
-    assert_eq!((topic.index.summarized(), topic.index.inventory().letters), (0, 6));
+    assert_eq!((topic.index.summarized(), topic.index.inventory().entries), (0, 6));
     // The parked dead letters follow, as they do after any replay mark.
     assert_eq!(topic.next(false), ids[..3]);
     // The index keeps the full entry even after the dead letter ends again.
     topic.conclude(ids[0], &Conclusion::Sent);
-    assert_eq!((topic.index.generation(), topic.index.inventory().letters), (generation + 1, 5));
+    assert_eq!((topic.index.generation(), topic.index.inventory().entries), (generation + 1, 5));
     assert_eq!(topic.index.prior_state(&row, now()), PriorState::Ended);
 }
 

@@ -45,14 +45,14 @@ impl World {
 
 #[test]
 fn idle_relay_commits_checkpoints_without_duplicates_or_reconnects() {
-    let grouping = TransactionLimits {
+    let transactions = TransactionLimits {
         interval: Duration::from_millis(100),
         max_records: 1_000,
         max_bytes: 1 << 20,
         timeout: Duration::from_secs(60),
     };
     for seed in 0..SEEDS {
-        let settings = Settings { grouping: Some(grouping.clone()), ..Settings::default() };
+        let settings = Settings { transactions: Some(transactions.clone()), ..Settings::default() };
         let mut world = World::of(Random::new(seed), settings, 0, None);
         world.perform();
         world.deliver_some();

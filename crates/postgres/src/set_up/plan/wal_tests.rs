@@ -1,27 +1,43 @@
-use walpost_core::position::{Epoch, SystemIdentifier, Timeline};
-use walpost_core::protocol::lsn::Lsn;
-use walpost_core::table::description::Description;
-use walpost_core::wal::startup::SlotKind;
+//! The plan for a relay in WAL mode.
 
-use super::*;
-use crate::admin::inspect::{OutboxSubject, Table};
+use walpost_core::codes;
+use walpost_core::position::{Checkpoint, Epoch, SystemIdentifier, Timeline};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::table::TableName;
+use walpost_core::table::description::Description;
+use walpost_core::wal::startup::{SlotKind, SlotState};
+
+use super::{Plan, plan};
+use crate::admin::inspect::{InspectedTable, OutboxSubject, Publication, Role, Table};
 use crate::admin::publication_sql;
+use crate::client::identifier::SlotName;
+use crate::objects::RelayTable;
 use crate::objects::outboxes::{DEBEZIUM, PARTITIONED, POLLED};
+use crate::objects::tables::SETTLED_ROWS;
+use crate::set_up::step::without_semicolon;
+use crate::set_up::{Facts, Need, Source, WalSource, Wanted, script};
 
 fn table(name: &str) -> TableName {
     TableName { schema: "public".to_owned(), table: name.to_owned() }
 }
 
-fn settings() -> SetupSettings {
-    SetupSettings {
-        slot: SlotName::new("walpost").unwrap(),
-        publications: vec!["Wal.Post".to_owned()],
-        outboxes: vec![table("Order.Outbox"), table("outbox")],
-        with_outbox: false,
-        with_checkpoint_table: true,
-        with_dead_letter_table: true,
-        failover: false,
-    }
+fn outboxes() -> Vec<TableName> {
+    vec![table("Order.Outbox"), table("outbox")]
+}
+
+fn source() -> WalSource {
+    WalSource::new(SlotName::new("walpost").unwrap(), vec!["Wal.Post".to_owned()], outboxes())
+}
+
+fn wanted() -> Wanted {
+    let tables = vec![(RelayTable::Checkpoint, Need::Required), (RelayTable::DeadLetter, Need::Required)];
+    Wanted { source: Source::Wal(source()), tables, ..Wanted::default() }
+}
+
+fn wanted_without(unwanted: RelayTable) -> Wanted {
+    let mut wanted = wanted();
+    wanted.tables.retain(|(table, _)| *table != unwanted);
+    wanted
 }
 
 fn inspected(table: TableName, kind: Option<char>) -> InspectedTable {
@@ -41,19 +57,20 @@ fn inspected(table: TableName, kind: Option<char>) -> InspectedTable {
 }
 
 fn only_outboxes() -> Facts {
-    Facts {
-        version: 150_018,
-        role: Role { name: "relay".to_owned(), is_superuser: false, may_replicate: true, may_create: true },
-        publications: Vec::new(),
-        tables: settings().outboxes.into_iter().map(|table| inspected(table, Some('r'))).collect(),
-        missing_schemas: Vec::new(),
-        has_checkpoint_table: false,
-        has_former_checkpoint_table: false,
-        has_dead_letter_table: false,
-        slot: None,
-        is_carried: false,
-        no_room: None,
-    }
+    let role = Role { name: "relay".to_owned(), is_superuser: false, may_replicate: true, may_create: true };
+    let mut facts = Facts::empty(role);
+    facts.version = 150_018;
+    facts.outboxes = outboxes().into_iter().map(|table| inspected(table, Some('r'))).collect();
+    facts.outbox_schemas.insert("public".to_owned(), true);
+    facts.schema.may_create = true;
+    facts
+}
+
+fn without_create_privilege(mut facts: Facts) -> Facts {
+    facts.role.may_create = false;
+    facts.schema.may_create = false;
+    facts.outbox_schemas.insert("public".to_owned(), false);
+    facts
 }
 
 fn publication(members: Vec<TableName>) -> Publication {
@@ -84,16 +101,32 @@ fn slot() -> SlotState {
     }
 }
 
-fn fully_set_up() -> Facts {
-    Facts {
-        publications: vec![publication(settings().outboxes)],
-        missing_schemas: Vec::new(),
-        has_checkpoint_table: true,
-        has_former_checkpoint_table: false,
-        has_dead_letter_table: true,
-        slot: Some(slot()),
-        ..only_outboxes()
+fn set_up_with(tables: &[RelayTable]) -> Facts {
+    let mut facts = Facts { publications: vec![publication(outboxes())], slot: Some(slot()), ..only_outboxes() };
+    facts.schema.exists = true;
+    for table in tables {
+        facts.schema.add(*table);
     }
+    facts.schema.columns.extend(SETTLED_ROWS.columns.iter().map(|name| (*name).to_owned()));
+    facts
+}
+
+fn fully_set_up() -> Facts {
+    set_up_with(&[RelayTable::Checkpoint, RelayTable::DeadLetter])
+}
+
+fn with_outdated_checkpoint_table() -> Facts {
+    let mut facts = fully_set_up();
+    facts.schema.columns.clear();
+    facts
+}
+
+fn errors(plan: &Plan) -> Vec<String> {
+    plan.errors().map(ToString::to_string).collect()
+}
+
+fn missing_privileges(plan: &Plan) -> Vec<String> {
+    plan.missing_privileges.iter().map(ToString::to_string).collect()
 }
 
 fn checkpoint() -> Checkpoint {
@@ -120,7 +153,7 @@ fn sql_of(table: RelayTable) -> String {
 
 #[test]
 fn creates_tables_then_publication_then_slot() {
-    let plan = plan(&settings(), &only_outboxes(), None);
+    let plan = plan(&wanted(), &only_outboxes());
     assert_eq!(
         statements(&plan),
         [
@@ -132,13 +165,13 @@ fn creates_tables_then_publication_then_slot() {
             "SELECT pg_catalog.pg_create_logical_replication_slot('walpost', 'pgoutput')",
         ]
     );
-    assert_eq!((plan.obstacles.len(), plan.differences.len()), (0, 0));
+    assert_eq!((errors(&plan).len(), plan.differences.len()), (0, 0));
 }
 
 #[test]
 fn leaves_existing_objects_alone() {
-    for checkpoint in [None, Some(&checkpoint())] {
-        let plan = plan(&settings(), &fully_set_up(), checkpoint);
+    for checkpoint in [None, Some(checkpoint())] {
+        let plan = plan(&wanted(), &Facts { checkpoint, ..fully_set_up() });
         assert!(plan.is_empty() && plan.differences.is_empty(), "{plan:?}");
     }
 }
@@ -149,19 +182,19 @@ fn adds_new_outbox_to_publication() {
     assert!(add_table.starts_with("ALTER PUBLICATION \"Wal.Post\" ADD TABLE \"public\".\"Order.Outbox\";"));
     let facts = Facts { publications: vec![publication(vec![table("outbox")])], ..fully_set_up() };
     assert_eq!(
-        statements(&plan(&settings(), &facts, None)),
+        statements(&plan(&wanted(), &facts)),
         [add_table.as_str(), "SET LOCAL lock_timeout = '500ms';\nLOCK TABLE \"public\".\"Order.Outbox\" IN SHARE MODE"]
     );
 }
 
 #[test]
 fn missing_outbox_is_refused_or_created_first() {
-    let tables = vec![inspected(table("Order.Outbox"), None), inspected(table("outbox"), Some('r'))];
-    let facts = Facts { tables, ..only_outboxes() };
-    let refused = plan(&settings(), &facts, None);
-    assert!(refused.obstacles[0].contains("--with-outbox"), "{refused:?}");
-    let created = plan(&SetupSettings { with_outbox: true, ..settings() }, &facts, None);
-    assert!(created.obstacles.is_empty());
+    let outboxes = vec![inspected(table("Order.Outbox"), None), inspected(table("outbox"), Some('r'))];
+    let facts = Facts { outboxes, ..only_outboxes() };
+    let refused = plan(&wanted(), &facts);
+    assert!(errors(&refused)[0].contains("--with-outbox"), "{refused:?}");
+    let created = plan(&Wanted { with_outbox: true, ..wanted() }, &facts);
+    assert!(errors(&created).is_empty());
     assert!(created.steps[1].sql.contains("CREATE TABLE IF NOT EXISTS \"public\".\"Order.Outbox\" ("));
     assert!(created.steps[4].sql.starts_with("CREATE PUBLICATION"));
 }
@@ -169,9 +202,10 @@ fn missing_outbox_is_refused_or_created_first() {
 #[test]
 fn never_creates_publication_for_existing_slot() {
     let facts = Facts { publications: Vec::new(), ..fully_set_up() };
-    let plan = plan(&settings(), &facts, Some(&checkpoint()));
+    let plan = plan(&wanted(), &Facts { checkpoint: Some(checkpoint()), ..facts });
     assert_eq!(statements(&plan), [""; 0]);
-    let [obstacle] = plan.obstacles.as_slice() else { panic!("{:?}", plan.obstacles) };
+    let errors = errors(&plan);
+    let [obstacle] = errors.as_slice() else { panic!("{errors:?}") };
     assert!(
         obstacle.contains("[publication_missing]") && obstacle.contains("walpost repair --fill --since TIME"),
         "{obstacle}"
@@ -180,26 +214,29 @@ fn never_creates_publication_for_existing_slot() {
 
 #[test]
 fn refuses_publication_without_inserts() {
-    let without = Publication { inserts: false, ..publication(settings().outboxes) };
-    let plan = plan(&settings(), &Facts { publications: vec![without], ..fully_set_up() }, None);
-    assert!(plan.obstacles[0].contains("[publication_without_inserts]") && plan.steps.is_empty(), "{plan:?}");
+    let without = Publication { inserts: false, ..publication(outboxes()) };
+    let plan = plan(&wanted(), &Facts { publications: vec![without], ..fully_set_up() });
+    assert!(errors(&plan)[0].contains("[publication_without_inserts]") && plan.steps.is_empty(), "{plan:?}");
 }
 
 #[test]
 fn accepts_publication_for_all_tables_with_a_note() {
     let all = Publication { all_tables: true, ..publication(Vec::new()) };
-    let plan = plan(&settings(), &Facts { publications: vec![all], ..fully_set_up() }, None);
-    assert!(plan.is_empty() && plan.differences[0].sentence.contains("[publication_all_tables]"), "{plan:?}");
+    let plan = plan(&wanted(), &Facts { publications: vec![all], ..fully_set_up() });
+    assert!(
+        plan.is_empty() && format!("{:?}", plan.differences[0]).contains(codes::PUBLICATION_ALL_TABLES.name()),
+        "{plan:?}"
+    );
 }
 
 #[test]
 fn reports_wide_publication_without_changing_it() {
-    let mut members = settings().outboxes;
+    let mut members = outboxes();
     members.push(table("customers"));
     let wide = Publication { updates: true, via_root: false, ..publication(members) };
     let mut facts = Facts { publications: vec![wide], ..fully_set_up() };
-    facts.tables[1] = inspected(table("outbox"), Some('p'));
-    let plan = plan(&settings(), &facts, None);
+    facts.outboxes[1] = inspected(table("outbox"), Some('p'));
+    let plan = plan(&wanted(), &facts);
     let shown: Vec<_> = plan.differences.iter().filter_map(|difference| difference.sql.as_deref()).collect();
     assert_eq!(
         shown,
@@ -214,9 +251,10 @@ fn reports_wide_publication_without_changing_it() {
 #[test]
 fn does_not_recreate_slot_while_checkpoint_exists() {
     let facts = Facts { slot: None, ..fully_set_up() };
-    let plan = plan(&settings(), &facts, Some(&checkpoint()));
+    let plan = plan(&wanted(), &Facts { checkpoint: Some(checkpoint()), ..facts });
     assert!(plan.steps.is_empty());
-    let [message] = plan.obstacles.as_slice() else { panic!("{plan:?}") };
+    let errors = errors(&plan);
+    let [message] = errors.as_slice() else { panic!("{plan:?}") };
     for part in ["0/AB", "run: walpost repair", "walpost checkpoint forget, then walpost init"] {
         assert!(message.contains(part), "{part} in {message}");
     }
@@ -226,9 +264,10 @@ fn does_not_recreate_slot_while_checkpoint_exists() {
 fn names_the_other_slot_of_a_checkpoint() {
     let facts = Facts { slot: None, ..fully_set_up() };
     let theirs = Checkpoint { slot: "former".to_owned(), system: SystemIdentifier(u64::MAX), ..checkpoint() };
-    let plan = plan(&settings(), &facts, Some(&theirs));
+    let plan = plan(&wanted(), &Facts { checkpoint: Some(theirs), ..facts });
     assert!(plan.steps.is_empty(), "{plan:?}");
-    let [message] = plan.obstacles.as_slice() else { panic!("{plan:?}") };
+    let errors = errors(&plan);
+    let [message] = errors.as_slice() else { panic!("{plan:?}") };
     let parts =
         ["0/AB of the slot \"former\"", "\"app\"", "18446744073709551615", "set slot = \"former\" under [source]"];
     for part in parts {
@@ -246,39 +285,39 @@ fn refuses_unusable_slot() {
         SlotState { lost: Some("wal_removed".to_owned()), ..slot() },
     ] {
         let facts = Facts { slot: Some(unusable), ..fully_set_up() };
-        let plan = plan(&settings(), &facts, None);
-        assert!(plan.obstacles[0].contains("pg_drop_replication_slot('walpost')"), "{plan:?}");
+        let plan = plan(&wanted(), &facts);
+        assert!(errors(&plan)[0].contains("pg_drop_replication_slot('walpost')"), "{plan:?}");
     }
 }
 
 #[test]
 fn creates_or_enables_failover_slot_if_supported() {
-    let settings = SetupSettings { failover: true, ..settings() };
-    let planned = |facts: Facts| plan(&settings, &facts, None);
+    let wanted = Wanted { source: Source::Wal(WalSource { is_failover_slot: true, ..source() }), ..wanted() };
+    let planned = |facts: Facts| plan(&wanted, &facts);
     let old = planned(Facts { version: 160_004, ..fully_set_up() });
-    assert!(old.obstacles.iter().any(|message| message.contains("16.4") && message.contains("walpost repair")));
+    assert!(errors(&old).iter().any(|message| message.contains("16.4") && message.contains("walpost repair")));
     let created = planned(Facts { version: 170_000, ..only_outboxes() });
     assert!(statements(&created).last().unwrap().ends_with("('walpost', 'pgoutput', false, false, true)"));
     let changed = planned(Facts { version: 180_001, ..fully_set_up() });
     assert_eq!(statements(&changed), ["ALTER_REPLICATION_SLOT \"walpost\" (FAILOVER true)"]);
     assert!(
-        changed.to_string().lines().all(|line| line.is_empty() || line.starts_with("--")),
+        script::dry_run(&changed).lines().all(|line| line.is_empty() || line.starts_with("--")),
         "a replication command is shown only as a comment"
     );
-    assert!(planned(Facts { version: 180_001, is_carried: true, ..fully_set_up() }).is_empty());
+    assert!(planned(Facts { version: 180_001, is_failover_slot: true, ..fully_set_up() }).is_empty());
     let read = SlotState { active_pid: Some(7), ..slot() };
     let read = planned(Facts { version: 180_001, slot: Some(read), ..fully_set_up() });
-    assert!(read.steps.is_empty() && read.obstacles[0].contains("process 7"), "{read:?}");
+    assert!(read.steps.is_empty() && errors(&read)[0].contains("process 7"), "{read:?}");
 }
 
 #[test]
 fn adds_unpublished_outboxes_to_first_publication() {
-    let mut settings = settings();
-    settings.publications = vec!["a".to_owned(), "b".to_owned()];
+    let source = WalSource { publications: vec!["a".to_owned(), "b".to_owned()], ..source() };
+    let wanted = Wanted { source: Source::Wal(source), ..wanted() };
     let b = Publication { name: "b".to_owned(), ..publication(vec![table("outbox")]) };
     let facts = Facts { publications: vec![b], slot: None, ..fully_set_up() };
     assert_eq!(
-        statements(&plan(&settings, &facts, None))[..1],
+        statements(&plan(&wanted, &facts))[..1],
         ["CREATE PUBLICATION \"a\" FOR TABLE \"public\".\"Order.Outbox\" \
           WITH (publish = 'insert', publish_via_partition_root = true)"]
     );
@@ -289,13 +328,13 @@ fn reports_only_missing_privileges_that_the_plan_needs() {
     let role = Role { name: "relay".to_owned(), is_superuser: false, may_replicate: false, may_create: false };
     let unprivileged = |mut facts: Facts| {
         facts
-            .tables
+            .outboxes
             .iter_mut()
             .filter_map(|inspected| inspected.found.as_mut())
             .for_each(|table| table.is_owned = false);
-        Facts { role: role.clone(), ..facts }
+        without_create_privilege(Facts { role: role.clone(), ..facts })
     };
-    let lacks = plan(&settings(), &unprivileged(only_outboxes()), None).lacks;
+    let lacks = missing_privileges(&plan(&wanted(), &unprivileged(only_outboxes())));
     let parts = [
         "config sql --grant-to relay",
         "does not own public.\"Order.Outbox\"",
@@ -306,25 +345,22 @@ fn reports_only_missing_privileges_that_the_plan_needs() {
     for (message, part) in lacks.iter().zip(parts) {
         assert!(message.contains(part), "{message}");
     }
-    assert_eq!(plan(&settings(), &unprivileged(fully_set_up()), None).lacks, [""; 0]);
+    assert_eq!(missing_privileges(&plan(&wanted(), &unprivileged(fully_set_up()))), [""; 0]);
 }
 
 #[test]
 fn hint_for_the_owner_creates_a_missing_outbox() {
-    let mut facts = only_outboxes();
-    facts.role.may_create = false;
-    facts.tables[0].found = None;
-    let lacks = plan_for_database(&settings(), &facts, None, "shop").lacks;
+    let mut facts = without_create_privilege(only_outboxes());
+    facts.outboxes[0].found = None;
+    let lacks = missing_privileges(&plan(&wanted(), &Facts { database: Some("shop".to_owned()), ..facts }));
     let [message] = lacks.as_slice() else { panic!("{lacks:?}") };
     assert!(message.contains("config sql --with-outbox --grant-to relay"), "{message}");
 }
 
 #[test]
 fn upgrades_outdated_checkpoint_table() {
-    let facts = Facts { has_checkpoint_table: true, has_former_checkpoint_table: true, ..only_outboxes() };
-    for (with_checkpoint_table, count) in [(true, 1), (false, 0)] {
-        let settings = SetupSettings { with_checkpoint_table, ..settings() };
-        let plan = plan(&settings, &facts, None);
+    for (wanted, count) in [(wanted(), 1), (wanted_without(RelayTable::Checkpoint), 0)] {
+        let plan = plan(&wanted, &with_outdated_checkpoint_table());
         let added: Vec<_> = plan.steps.iter().filter(|step| step.sql.contains("settled_through")).collect();
         assert_eq!(added.len(), count);
         assert!(added.iter().all(|step| step.sql.contains("ALTER TABLE walpost.checkpoint")), "{added:?}");
@@ -333,33 +369,26 @@ fn upgrades_outdated_checkpoint_table() {
 
 #[test]
 fn upgrading_the_checkpoint_table_needs_no_create_privilege() {
-    let mut facts = Facts { has_former_checkpoint_table: true, ..fully_set_up() };
-    facts.role.may_create = false;
-    let plan = plan(&settings(), &facts, Some(&checkpoint()));
+    let facts = without_create_privilege(with_outdated_checkpoint_table());
+    let plan = plan(&wanted(), &Facts { checkpoint: Some(checkpoint()), ..facts });
     assert_eq!(statements(&plan).len(), 1);
-    assert_eq!(plan.lacks, [""; 0]);
+    assert_eq!(missing_privileges(&plan), [""; 0]);
 }
 
 #[test]
 fn line_breaks_in_names_stay_inside_sql_comments() {
-    let text = "a\nSELECT 1;\rSELECT 2;".to_owned();
-    let step = Step { kind: StepKind::Schema, sql: "CREATE TABLE t ()".to_owned(), reason: text.clone() };
-    let difference = Difference { sentence: text.clone(), sql: Some(text) };
-    let script = Plan { steps: vec![step], differences: vec![difference], ..Plan::default() }.to_string();
+    let text = "a\nSELECT 1;\rSELECT 2;";
+    let script = script::statement(text, "CREATE TABLE t ()") + &script::of_difference(text, Some(text));
     let code: Vec<_> = script.split(['\n', '\r']).filter(|line| !line.is_empty() && !line.starts_with("--")).collect();
     assert_eq!(code, ["CREATE TABLE t ();"]);
 }
 
 #[test]
 fn creates_dlq_table_only_when_enabled() {
-    let dead_letter = sql_of(RelayTable::DeadLetter);
-    for (with_dead_letter_table, has_dead_letter_table, expected) in
-        [(true, false, &[dead_letter.as_str()][..]), (true, true, &[]), (false, false, &[])]
-    {
-        let settings = SetupSettings { with_dead_letter_table, ..settings() };
-        let facts = Facts { has_dead_letter_table, ..fully_set_up() };
-        assert_eq!(statements(&plan(&settings, &facts, Some(&checkpoint()))), expected);
-    }
+    let lacking = set_up_with(&[RelayTable::Checkpoint]);
+    assert_eq!(statements(&plan(&wanted(), &lacking)), [sql_of(RelayTable::DeadLetter)]);
+    assert_eq!(statements(&plan(&wanted(), &fully_set_up())), [""; 0]);
+    assert_eq!(statements(&plan(&wanted_without(RelayTable::DeadLetter), &lacking)), [""; 0]);
 }
 
 #[test]

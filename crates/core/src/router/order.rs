@@ -1,0 +1,72 @@
+//! Which rows share an order.
+//!
+//! Rows with different keys never do. A dead letter parks the later rows that share its order, so every part of
+//! walpost that parks rows takes its answer from [`Router::order_scope`].
+
+use std::sync::Arc;
+
+use super::Router;
+use super::topic::{TopicCache, uses_schema};
+
+/// The rows of one key that keep their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OrderScope {
+    /// All of them.
+    Key,
+    /// Those with the same route, because each route has a topic of its own.
+    Route,
+    /// Those with the same topic, which several routes can share.
+    Topic,
+}
+
+impl Router {
+    /// Returns which rows of one key keep their order.
+    #[must_use]
+    pub fn order_scope(&self) -> OrderScope {
+        // A route that is not listed yet may later get any topic.
+        let may_join_any_topic = self.mapping.route_mapping.rejects_unlisted;
+        if self.mapping.orders_across_topics || may_join_any_topic || self.routes.only_topic().is_some() {
+            OrderScope::Key
+        } else if self.routes.has_distinct_topics() {
+            OrderScope::Route
+        } else {
+            OrderScope::Topic
+        }
+    }
+
+    /// Returns whether rows of one key with these routes keep their order.
+    #[must_use]
+    pub fn keeps_order(&self, one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
+        one == other
+            || match self.order_scope() {
+                OrderScope::Key => true,
+                OrderScope::Route => false,
+                OrderScope::Topic => self.topic_of(one).is_some_and(|topic| self.topic_of(other) == Some(topic)),
+            }
+    }
+
+    /// Returns whether a route is NULL or makes no legal topic. A correction can give its row any topic.
+    #[must_use]
+    pub fn is_unroutable(&self, route: Option<&[u8]>) -> bool {
+        match route {
+            Some(_) => self.topic_of(route).is_none(),
+            None => self.routes.only_topic().is_none(),
+        }
+    }
+
+    /// Returns the topic of the rows that share an order with this route, or `None` if they can have any.
+    #[must_use]
+    pub fn parked_topic(&self, route: Option<&[u8]>) -> Option<Arc<str>> {
+        if uses_schema(&self.mapping) {
+            return None;
+        }
+        match self.order_scope() {
+            OrderScope::Key => self.routes.only_topic().cloned(),
+            OrderScope::Route | OrderScope::Topic => self.topic_of(route),
+        }
+    }
+
+    fn topic_of(&self, route: Option<&[u8]>) -> Option<Arc<str>> {
+        self.routes.topic(route?, &mut TopicCache::default()).ok()
+    }
+}
