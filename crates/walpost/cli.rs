@@ -447,7 +447,7 @@ fn perform(command: Command) -> Exit {
         }),
         Command::Init(init) => with_settings(Purpose::Routing, &init.setup.config, |settings| init.run(settings)),
         Command::Check(Check { config, verbose }) => {
-            with_settings(Purpose::Relay, &config, |settings| commands::check_with(settings, detail(verbose)))
+            with_settings(Purpose::Relay, &config, |settings| commands::check(settings, detail(verbose)))
         }
         Command::Checkpoint(action) => {
             let (config, action) = match action {
@@ -482,7 +482,7 @@ fn perform(command: Command) -> Exit {
         }
         Command::Status(Status { config, json, verbose, .. }) => {
             let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
-            inspecting(&config, |settings| commands::status_with(settings, form, detail(verbose)))
+            inspecting(&config, |settings| commands::status(settings, form, detail(verbose)))
         }
         Command::Wait(Wait { config, timeout }) => inspecting(&config, |settings| commands::wait(settings, timeout)),
         Command::Contract(contract) => finish(async { contract.perform() }),
@@ -490,7 +490,7 @@ fn perform(command: Command) -> Exit {
             let note = dlq.note();
             let only_failed = dlq.selects_only_failed();
             let (config, action) = dlq.into_action();
-            inspecting(&config, |settings| commands::dlq_with(settings, action, note, only_failed))
+            inspecting(&config, |settings| commands::dlq(settings, action, note, only_failed))
         }
         Command::Dlq(dlq::Command::Erase(erase)) => {
             let (config, options) = erase.into_options();

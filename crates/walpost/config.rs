@@ -9,7 +9,7 @@
 
 mod characters;
 pub(crate) mod contract_files;
-pub mod environment;
+pub(crate) mod environment;
 mod field;
 pub(crate) mod finding;
 mod interpolate;
@@ -21,7 +21,7 @@ pub mod raw;
 mod reader;
 pub mod reference;
 pub(crate) mod schema;
-pub mod settings;
+pub(crate) mod settings;
 pub(crate) mod show;
 pub(crate) mod spelling;
 pub(crate) mod table_name;
@@ -40,15 +40,15 @@ mod tests;
 use std::ops::Range;
 use std::path::Path;
 
-pub use environment::{Environment, Process};
-pub use finding::{Error, KeyFinding as Finding, Place};
+pub(crate) use environment::{Environment, Process};
+pub(crate) use finding::{Error, Place};
 use finding::{Findings, KeyFinding, MAX_ERRORS};
 use overrides::Overrides;
 pub(crate) use overrides::empty_selector;
 pub(crate) use purpose::{Omitted, Purpose};
 use raw::File;
 use reader::TomlReader;
-pub use settings::Settings;
+pub(crate) use settings::Settings;
 use toml::de::DeTable;
 use walpost_core::table::TableName;
 use walpost_sink::ValueType;
@@ -68,7 +68,7 @@ pub fn parse_table(text: &str) -> Result<TableName, String> {
 
 /// A valid configuration and its warnings.
 #[derive(Debug)]
-pub struct Loaded {
+pub(crate) struct Loaded {
     /// The validated settings.
     pub settings: Settings,
     /// Problems that should be fixed but do not prevent startup.
@@ -93,22 +93,7 @@ pub(crate) fn is_replaced_by_variables(path: &Path, env: &dyn Environment) -> bo
 ///
 /// # Errors
 /// Fails if the file cannot be read or is invalid. [`Error::Faulty`] lists all errors in the file.
-pub fn load(path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
-    let loaded = load_for(Purpose::Relay, path, env)?;
-    with_released_sink(loaded).map_err(|errors| Error::Faulty { path: path.to_owned(), faults: errors })
-}
-
-/// Another program would take any newer destination for [`settings::Sink::Null`], and discard its events.
-fn with_released_sink(loaded: Loaded) -> Result<Loaded, Vec<KeyFinding>> {
-    if loaded.settings.destination().is_none() {
-        return Ok(loaded);
-    }
-    let sink = loaded.settings.sink_type();
-    let reason = format!("[config_conflict] the Rust API does not support the {sink} sink; use the walpost program");
-    Err(vec![KeyFinding { key: "sink.type".to_owned(), place: None, reason }])
-}
-
-pub(crate) fn load_for(purpose: Purpose, path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
+pub(crate) fn load(purpose: Purpose, path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
     if is_replaced_by_variables(path, env) {
         return parse_for(purpose, "", false, env)
             .map_err(|errors| Error::Faulty { path: VARIABLES.into(), faults: errors });
@@ -127,12 +112,7 @@ pub(crate) fn load_for(purpose: Purpose, path: &Path, env: &dyn Environment) -> 
 ///
 /// # Errors
 /// Returns all errors in the text, in file order.
-pub fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<KeyFinding>> {
-    parse_any(text, is_public, env).and_then(with_released_sink)
-}
-
-/// Like [`parse`], for every type of sink.
-pub(crate) fn parse_any(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<KeyFinding>> {
+pub(crate) fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<KeyFinding>> {
     parse_for(Purpose::Relay, text, is_public, env)
 }
 

@@ -2,7 +2,7 @@
 
 use walpost_sink::Kind;
 
-/// A value of `sink.type`. The first three have variants in released enums, which cannot grow.
+/// A value of `sink.type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SinkType {
     Kafka,

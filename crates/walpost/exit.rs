@@ -108,14 +108,14 @@ exits! {
 impl Exit {
     /// Returns the exit status for a state that prevents the relay from starting.
     #[must_use]
-    pub fn of_start(state: &StartState) -> Self {
+    pub(crate) fn of_start(state: &StartState) -> Self {
         let code = state.exit_code();
         Self::ALL.iter().copied().find(|exit| exit.code() == code).unwrap_or(Self::Unexpected)
     }
 
     /// Returns the exit status for a PostgreSQL error.
     #[must_use]
-    pub fn of_source(class: Class) -> Self {
+    pub(crate) fn of_source(class: Class) -> Self {
         match class {
             Class::Transient | Class::ShuttingDown => Self::Unreachable,
             Class::SlotBusy | Class::NeedsOperator(_) | Class::Undecodable | Class::Unforeseen => Self::SourceRefused,
@@ -163,7 +163,7 @@ impl Exit {
 /// An error, with the exit status that it causes.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause:#}")]
-pub struct CommandError {
+pub(crate) struct CommandError {
     /// The exit status.
     pub exit: Exit,
     /// The error. It is displayed on one line, with its chain of causes.
@@ -172,12 +172,12 @@ pub struct CommandError {
 
 impl CommandError {
     /// Wraps an error.
-    pub fn because(exit: Exit, cause: impl Into<anyhow::Error>) -> Self {
+    pub(crate) fn because(exit: Exit, cause: impl Into<anyhow::Error>) -> Self {
         Self { exit, cause: cause.into() }
     }
 
     /// Creates an error from one message.
-    pub fn with_message(exit: Exit, message: impl Into<String>) -> Self {
+    pub(crate) fn with_message(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, cause: anyhow::Error::msg(message.into()) }
     }
 
@@ -197,13 +197,13 @@ impl CommandError {
     }
 
     /// Creates an error from several independent messages.
-    pub fn with_messages<'a>(exit: Exit, messages: impl IntoIterator<Item = &'a String>) -> Self {
+    pub(crate) fn with_messages<'a>(exit: Exit, messages: impl IntoIterator<Item = &'a String>) -> Self {
         Self::because(exit, Messages(messages.into_iter().cloned().collect()))
     }
 
     /// Returns one message for each problem, without an `error:` label.
     #[must_use]
-    pub fn messages(&self) -> Vec<String> {
+    pub(crate) fn messages(&self) -> Vec<String> {
         if let Some(Findings(findings)) = self.cause.downcast_ref() {
             return findings.iter().map(Finding::to_string).collect();
         }
@@ -257,7 +257,7 @@ struct Messages(Vec<String>);
 struct Findings(Vec<Finding>);
 
 /// The result of a command: its exit status, or an error.
-pub type Outcome = Result<Exit, CommandError>;
+pub(crate) type Outcome = Result<Exit, CommandError>;
 
 #[cfg(test)]
 mod tests {

@@ -5,23 +5,23 @@
 //! connects the three and runs them.
 
 pub mod allocator;
-pub mod backends;
+mod backends;
 mod checks;
 pub mod cli;
-pub mod commands;
+mod commands;
 mod compare;
 pub mod config;
-pub mod debezium;
+mod debezium;
 mod destinations;
 pub mod exit;
 mod hint;
 mod input;
 mod manual;
 mod operations;
-pub mod output;
+mod output;
 mod progress;
 mod registry;
 mod report;
-pub mod runtime;
+mod runtime;
 pub mod telemetry;
 mod wall_clock;

@@ -26,7 +26,7 @@ use crate::progress;
 static WRITE_ERROR: Mutex<Option<io::Error>> = Mutex::new(None);
 
 /// Prints a line.
-pub fn line(line: Arguments<'_>) {
+pub(crate) fn line(line: Arguments<'_>) {
     let mut stdout = io::stdout().lock();
     // Redirected output may be SQL or data, and must stay exact.
     keep(if stdout.is_terminal() {
@@ -94,12 +94,12 @@ pub(crate) fn escaped(text: &str) -> String {
 }
 
 /// Writes raw bytes to standard output.
-pub fn bytes(bytes: &[u8]) {
+pub(crate) fn bytes(bytes: &[u8]) {
     keep(io::stdout().lock().write_all(bytes));
 }
 
 /// Saves the error of a write to standard output, unless an earlier one is saved.
-pub fn keep(outcome: io::Result<()>) {
+pub(crate) fn keep(outcome: io::Result<()>) {
     match outcome {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
@@ -112,7 +112,7 @@ pub fn keep(outcome: io::Result<()>) {
 /// Flushes standard output and reports a saved write error. Returns the final exit status: a failed command keeps its
 /// own.
 #[must_use]
-pub fn settled(exit: Exit) -> Exit {
+pub(crate) fn settled(exit: Exit) -> Exit {
     keep(io::stdout().lock().flush());
     let Some(error) = WRITE_ERROR.lock().unwrap_or_else(PoisonError::into_inner).take() else { return exit };
     let failure = Problem::new(codes::OUTPUT_FAILED, "cannot write to standard output").cause(error.to_string());

@@ -18,7 +18,7 @@ use crate::telemetry::events;
 
 /// How long to wait for other producers' open transactions before acting on the checkpoint. Nothing reads the
 /// replication stream during this wait, so the stream must be able to survive it.
-pub const SETTLE_LIMIT: Duration = Duration::from_secs(20);
+pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(20);
 
 /// How long read-only commands wait for other producers' open transactions.
 const PEEK_TIMEOUT: Duration = Duration::from_secs(8);
@@ -26,7 +26,7 @@ const PEEK_TIMEOUT: Duration = Duration::from_secs(8);
 /// A checkpoint store of any supported kind.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a process has one or two of them")]
-pub enum AnyStore {
+pub(crate) enum AnyStore {
     /// A table row, a file, or the slot.
     Own(Store),
     /// A Kafka topic. A running relay writes it through its sink, so this store writes only when there is no sink.
@@ -36,7 +36,7 @@ pub enum AnyStore {
 
 /// An error from reading or writing a checkpoint.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// An error from the table, file or slot store.
     #[error(transparent)]
     Own(#[from] checkpoint::Error),
@@ -49,7 +49,7 @@ pub enum Error {
 impl Error {
     /// Returns what the operator must do, or `None` if a retry can help.
     #[must_use]
-    pub fn remedy(&self) -> Option<String> {
+    pub(crate) fn remedy(&self) -> Option<String> {
         match self {
             Self::Own(error) => error.remedy().map(str::to_owned),
             #[cfg(feature = "kafka")]
@@ -68,7 +68,7 @@ impl Error {
 
     /// Returns whether a retry can help.
     #[must_use]
-    pub fn is_retried(&self) -> bool {
+    pub(crate) fn is_retried(&self) -> bool {
         match self {
             Self::Own(error) => error.class().is_retried(),
             #[cfg(feature = "kafka")]
@@ -78,7 +78,7 @@ impl Error {
 
     /// Returns the class of a PostgreSQL or file error, or `None` for a Kafka error.
     #[must_use]
-    pub fn class(&self) -> Option<Class> {
+    pub(crate) fn class(&self) -> Option<Class> {
         match self {
             Self::Own(error) => Some(error.class()),
             #[cfg(feature = "kafka")]
@@ -92,7 +92,7 @@ impl Error {
     /// publishing. A missing or forbidden topic is waited for like any other topic. When it returns, the relay checks
     /// that it still holds the checkpoint.
     #[must_use]
-    pub fn is_retried_while_streaming(&self) -> bool {
+    pub(crate) fn is_retried_while_streaming(&self) -> bool {
         match self {
             Self::Own(checkpoint::Error::File { .. }) => true,
             #[cfg(feature = "kafka")]
@@ -103,7 +103,7 @@ impl Error {
 
     /// Returns the exit code, which identifies the component that failed.
     #[must_use]
-    pub fn exit(&self) -> Exit {
+    pub(crate) fn exit(&self) -> Exit {
         match self {
             Self::Own(checkpoint::Error::Postgres { source }) => Exit::of_source(source.class()),
             Self::Own(checkpoint::Error::NoPosition { .. }) => Exit::SourceRefused,
@@ -127,13 +127,13 @@ impl Error {
 
     /// Returns the message, including its causes.
     #[must_use]
-    pub fn message(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         chain(self)
     }
 
     /// Returns the message followed by the remedy, if there is one.
     #[must_use]
-    pub fn with_remedy(&self) -> String {
+    pub(crate) fn with_remedy(&self) -> String {
         events::with_remedy(&self.message(), self.remedy().as_deref())
     }
 }
@@ -141,7 +141,7 @@ impl Error {
 impl AnyStore {
     /// Returns whether another relay's open transaction can hide the latest checkpoint, as it can in a shared topic.
     #[must_use]
-    pub fn can_be_hidden(&self) -> bool {
+    pub(crate) fn can_be_hidden(&self) -> bool {
         match self {
             Self::Own(_) => false,
             #[cfg(feature = "kafka")]
@@ -154,7 +154,7 @@ impl AnyStore {
     /// # Errors
     /// Fails if the store cannot be read, or if such a transaction is still open after `limit`.
     #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only a topic has open transactions"))]
-    pub async fn await_open_transactions(&self, limit: Duration) -> Result<(), Error> {
+    pub(crate) async fn await_open_transactions(&self, limit: Duration) -> Result<(), Error> {
         match self {
             Self::Own(_) => Ok(()),
             #[cfg(feature = "kafka")]
@@ -167,7 +167,7 @@ impl AnyStore {
     ///
     /// # Errors
     /// Fails if the store cannot be read.
-    pub async fn peek(&mut self) -> Result<(Option<Checkpoint>, Option<String>), Error> {
+    pub(crate) async fn peek(&mut self) -> Result<(Option<Checkpoint>, Option<String>), Error> {
         let warning = match self.await_open_transactions(PEEK_TIMEOUT).await {
             Ok(()) => None,
             #[cfg(feature = "kafka")]
@@ -182,7 +182,7 @@ impl AnyStore {
 
     /// Describes where the checkpoint is stored, for use in messages.
     #[must_use]
-    pub fn place(&self) -> String {
+    pub(crate) fn place(&self) -> String {
         match self {
             Self::Own(store) => store.place(),
             #[cfg(feature = "kafka")]
@@ -192,7 +192,7 @@ impl AnyStore {
 
     /// Returns whether the store keeps a position separate from the slot's.
     #[must_use]
-    pub fn keeps_a_checkpoint(&self) -> bool {
+    pub(crate) fn keeps_a_checkpoint(&self) -> bool {
         match self {
             Self::Own(store) => store.keeps_a_checkpoint(),
             #[cfg(feature = "kafka")]
@@ -204,7 +204,7 @@ impl AnyStore {
     ///
     /// # Errors
     /// Fails if the brokers are unreachable or reject the request.
-    pub async fn create(&self) -> Result<Option<String>, Error> {
+    pub(crate) async fn create(&self) -> Result<Option<String>, Error> {
         match self {
             Self::Own(_) => Ok(None),
             #[cfg(feature = "kafka")]
@@ -216,7 +216,7 @@ impl AnyStore {
     ///
     /// # Errors
     /// Fails if the store cannot be written.
-    pub async fn replace(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
+    pub(crate) async fn replace(&mut self, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
         match self {
             Self::Own(store) => Ok(store.replace(checkpoint).await?),
             #[cfg(feature = "kafka")]
@@ -228,7 +228,7 @@ impl AnyStore {
     ///
     /// # Errors
     /// Fails if the store cannot be written.
-    pub async fn forget(&mut self) -> Result<bool, Error> {
+    pub(crate) async fn forget(&mut self) -> Result<bool, Error> {
         match self {
             Self::Own(store) => Ok(store.forget().await?),
             #[cfg(feature = "kafka")]
@@ -240,7 +240,7 @@ impl AnyStore {
     ///
     /// # Errors
     /// Fails if the slot has no position or the store cannot be written.
-    pub async fn adopt_slot(
+    pub(crate) async fn adopt_slot(
         &mut self,
         server: &ServerState,
         slot: &SlotState,
@@ -256,7 +256,7 @@ impl AnyStore {
     ///
     /// # Errors
     /// Fails if this store is empty or unreadable, or if `to` cannot be written.
-    pub async fn copy_to(&mut self, to: &mut Self) -> Result<Checkpoint, Error> {
+    pub(crate) async fn copy_to(&mut self, to: &mut Self) -> Result<Checkpoint, Error> {
         self.await_open_transactions(SETTLE_LIMIT).await?;
         let checkpoint = self.load().await?.ok_or(checkpoint::Error::Empty)?;
         let epoch = to.replace(&checkpoint).await?;

@@ -22,7 +22,7 @@ use walpost_postgres::dlq::{DlqTable, Fetched, RowReader};
 use walpost_postgres::own_records::dropped::{DroppedRow, Owner};
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
-use crate::backends::sink::{AnySink, SelectedSink, Transactional};
+use crate::backends::sink::{SelectedSink, Transactional};
 use crate::config::settings::{self, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::events;
@@ -38,7 +38,7 @@ const READ_ONLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5)
 
 /// A DLQ store of any supported kind, with a reader for the source rows of its entries.
 #[derive(Debug)]
-pub struct AnyDlq {
+pub(crate) struct AnyDlq {
     store: Store,
     rows: RowReader,
     /// An outbox's `table.field.event.id` column identifies a row if the table has no primary key.
@@ -57,7 +57,7 @@ enum Store {
 
 /// DLQ state that survives reconnects, so that a process reads the whole DLQ topic only once.
 #[derive(Debug)]
-pub struct AnyDlqCache {
+pub(crate) struct AnyDlqCache {
     #[cfg(feature = "kafka")]
     topic: DlqCache,
 }
@@ -66,7 +66,7 @@ impl AnyDlqCache {
     /// Creates an empty cache.
     #[must_use]
     #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only a topic is cached"))]
-    pub fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         Self {
             #[cfg(feature = "kafka")]
             topic: DlqCache::new(settings.name()),
@@ -76,7 +76,7 @@ impl AnyDlqCache {
 
 /// An error from reading or writing dead letters.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// An error from the DLQ table.
     #[error(transparent)]
     Table(#[from] dlq::Error),
@@ -89,7 +89,7 @@ pub enum Error {
 impl Error {
     /// Returns what the operator must do, or `None` if a retry can help.
     #[must_use]
-    pub fn remedy(&self) -> Option<String> {
+    pub(crate) fn remedy(&self) -> Option<String> {
         match self {
             Self::Table(error) => error.remedy(),
             #[cfg(feature = "kafka")]
@@ -99,7 +99,7 @@ impl Error {
 
     /// Returns the class of a PostgreSQL error, or `None` for a Kafka error.
     #[must_use]
-    pub fn class(&self) -> Option<Class> {
+    pub(crate) fn class(&self) -> Option<Class> {
         match self {
             Self::Table(error) => Some(error.class()),
             #[cfg(feature = "kafka")]
@@ -109,7 +109,7 @@ impl Error {
 
     /// Returns whether the error is in the stored entries rather than in access to the store.
     #[must_use]
-    pub fn is_about_content(&self) -> bool {
+    pub(crate) fn is_about_content(&self) -> bool {
         match self {
             Self::Table(error) => error.is_about_content(),
             #[cfg(feature = "kafka")]
@@ -120,7 +120,7 @@ impl Error {
     /// Returns whether a relay that has already streamed keeps retrying: the topic is now missing or forbidden, or the
     /// brokers reject the login. Before the first stream, these are configuration errors.
     #[must_use]
-    pub fn is_retried_while_streaming(&self) -> bool {
+    pub(crate) fn is_retried_while_streaming(&self) -> bool {
         match self {
             Self::Table(_) => false,
             #[cfg(feature = "kafka")]
@@ -149,13 +149,13 @@ impl Error {
 
     /// Returns the message, including its causes.
     #[must_use]
-    pub fn message(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         chain(self)
     }
 
     /// Returns the message followed by the remedy, if there is one.
     #[must_use]
-    pub fn with_remedy(&self) -> String {
+    pub(crate) fn with_remedy(&self) -> String {
         events::with_remedy(&self.message(), self.remedy().as_deref())
     }
 }
@@ -170,11 +170,6 @@ impl AnyDlq {
     /// Opens the DLQ store of a running relay. If the sink writes dead letters in its own Kafka transactions, this
     /// store only reads them.
     #[must_use]
-    pub fn of_sink(settings: &Settings, sink: &AnySink, cache: &AnyDlqCache) -> Self {
-        Self::with_store(settings, Store::of_transactions(settings, sink.transactions(), cache))
-    }
-
-    /// Like [`of_sink`](Self::of_sink), for any sink.
     pub(crate) fn of_relay(settings: &Settings, sink: &SelectedSink, cache: &AnyDlqCache) -> Self {
         Self::with_store(settings, Store::of_transactions(settings, sink.transactions(), cache))
     }
@@ -200,13 +195,13 @@ impl AnyDlq {
 
     /// Opens the DLQ store for a caller without a sink that writes dead letters.
     #[must_use]
-    pub fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         Self::with_store(settings, Store::with_cache(settings, &AnyDlqCache::new(settings)))
     }
 
     /// Opens the DLQ store for a read-only command, which waits only briefly for other producers' open transactions.
     #[must_use]
-    pub fn with_short_timeout(settings: &Settings) -> Self {
+    pub(crate) fn with_short_timeout(settings: &Settings) -> Self {
         let store = match Self::new(settings).store {
             Store::Table(table) => Store::Table(table),
             #[cfg(feature = "kafka")]
@@ -219,7 +214,7 @@ impl AnyDlq {
     ///
     /// # Errors
     /// Fails if the brokers are unreachable or reject the request.
-    pub async fn create(&self) -> Result<Option<String>, Error> {
+    pub(crate) async fn create(&self) -> Result<Option<String>, Error> {
         match &self.store {
             Store::Table(_) => Ok(None),
             #[cfg(feature = "kafka")]
@@ -227,7 +222,7 @@ impl AnyDlq {
         }
     }
 
-    /// Like [`check`](Self::check), with typed findings.
+    /// Checks the settings of the DLQ topic, if the store is one.
     #[cfg_attr(not(feature = "kafka"), allow(clippy::unused_async, reason = "only Kafka has topics"))]
     pub(crate) async fn findings(&self) -> Vec<Finding> {
         match &self.store {
@@ -242,7 +237,7 @@ impl AnyDlq {
     ///
     /// # Errors
     /// Fails if the topic cannot be read.
-    pub async fn catch_up(&mut self) -> Result<(), Error> {
+    pub(crate) async fn catch_up(&mut self) -> Result<(), Error> {
         match &mut self.store {
             Store::Table(_) => Ok(()),
             #[cfg(feature = "kafka")]
@@ -360,7 +355,7 @@ fn id_column<'a>(outboxes: &'a [Outbox], entry: &DeadLetter) -> &'a str {
 /// # Errors
 /// Fails if the topic cannot be read for another reason.
 #[cfg_attr(not(feature = "kafka"), allow(unused_variables, clippy::unused_async, reason = "only a topic is read"))]
-pub async fn open_of(settings: &Settings, relay: &str) -> Result<u64, Error> {
+pub(crate) async fn open_of(settings: &Settings, relay: &str) -> Result<u64, Error> {
     match settings.dead_letter().store() {
         #[cfg(feature = "kafka")]
         settings::DlqStoreKind::Kafka(kafka) => {
@@ -381,7 +376,7 @@ pub(crate) fn drop_owner(settings: &Settings) -> Owner {
 }
 
 /// Returns a reader for the source rows that dead letters refer to.
-pub fn reader(settings: &Settings) -> RowReader {
+pub(crate) fn reader(settings: &Settings) -> RowReader {
     RowReader::new(settings.connection().clone())
 }
 
@@ -396,7 +391,7 @@ fn reject_if_changed(marked: &Marked, fetched: Fetched) -> Fetched {
 }
 
 /// Returns the error message for a dead letter whose source row has changed.
-pub fn changed(id: i64, entry: &DeadLetter) -> String {
+pub(crate) fn changed(id: i64, entry: &DeadLetter) -> String {
     format!(
         "[dlq_source_row_changed] the source row in {} has changed since it was dead-lettered; to send the current \
          row, run: walpost dlq replay --id {id} --changed",

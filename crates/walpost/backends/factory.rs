@@ -15,7 +15,7 @@ use crate::config::settings::{self, Settings};
 
 /// Returns the values that the startup check expects in the slot and the checkpoint.
 #[must_use]
-pub fn wanted(settings: &Settings) -> Expected {
+pub(crate) fn wanted(settings: &Settings) -> Expected {
     Expected {
         relay: settings.name().to_owned(),
         database: settings.connection().database().to_owned(),
@@ -27,7 +27,7 @@ pub fn wanted(settings: &Settings) -> Expected {
 
 /// Returns the configured checkpoint store.
 #[must_use]
-pub fn store(settings: &Settings) -> AnyStore {
+pub(crate) fn store(settings: &Settings) -> AnyStore {
     store_of(settings, settings.checkpoint().store())
 }
 
@@ -39,7 +39,7 @@ pub(crate) async fn readable_checkpoint(settings: &Settings) -> Option<Checkpoin
 
 /// Returns a checkpoint store of the given kind for this relay.
 #[must_use]
-pub fn store_of(settings: &Settings, kind: &settings::Store) -> AnyStore {
+pub(crate) fn store_of(settings: &Settings, kind: &settings::Store) -> AnyStore {
     let connection = settings.connection().clone();
     AnyStore::Own(match kind {
         settings::Store::Postgres => Store::postgres(PostgresStore::new(connection, settings.name())),
@@ -57,7 +57,7 @@ pub fn store_of(settings: &Settings, kind: &settings::Store) -> AnyStore {
 
 /// Returns this relay's checkpoint at `position`. Its epoch is 0 until it is claimed.
 #[must_use]
-pub fn checkpoint_at(
+pub(crate) fn checkpoint_at(
     settings: &Settings,
     position: Lsn,
     commit_time: Option<Timestamp>,
@@ -80,7 +80,7 @@ pub fn checkpoint_at(
 
 /// Returns the objects that the preflight checks.
 #[must_use]
-pub fn subject(settings: &Settings) -> Subject {
+pub(crate) fn subject(settings: &Settings) -> Subject {
     subject_of(settings, settings.outboxes().iter())
 }
 

@@ -12,7 +12,7 @@ use walpost_postgres::admin::functions::denied_functions;
 use super::{Checked, Context, User};
 #[cfg(feature = "kafka")]
 use crate::backends::{checkpoint::AnyStore, dlq::AnyDlq, factory};
-use crate::config::settings::SinkSettings;
+use crate::config::settings::Sink;
 #[cfg(feature = "kafka")]
 use crate::config::settings::Store;
 use crate::operations::checking::{sink_check, trial};
@@ -75,15 +75,15 @@ pub(super) async fn refused_events(context: &Context) -> Checked {
 }
 
 pub(super) async fn broker_login(context: &Context) -> Checked {
-    let login = match context.configured.sink_settings() {
-        SinkSettings::Destination(destination) => {
+    let login = match context.configured.sink() {
+        Sink::Destination(destination) => {
             sink_check::connect(destination).await.map(drop).map_err(|error| error.message.to_string())
         }
-        SinkSettings::Stdout | SinkSettings::Null => Ok(()),
+        Sink::Stdout | Sink::Null => Ok(()),
         #[cfg(feature = "kafka")]
-        SinkSettings::Kafka(kafka) => walpost_kafka::check::log_in(kafka).await,
+        Sink::Kafka(kafka) => walpost_kafka::check::log_in(kafka).await,
         #[cfg(not(feature = "kafka"))]
-        SinkSettings::Kafka(never) => match *never {},
+        Sink::Kafka(never) => match *never {},
     };
     Ok(Vec::from_iter(login.err().map(|reason| Finding::parse(codes::SINK_REFUSED, "sink", &reason))))
 }
@@ -97,23 +97,23 @@ pub(super) async fn destination(context: &Context) -> Checked {
         topics.extend(trial.topics.iter().cloned());
     }
     let topics = Vec::from_iter(topics);
-    let mut findings = match settings.sink_settings() {
-        SinkSettings::Destination(destination) => {
+    let mut findings = match settings.sink() {
+        Sink::Destination(destination) => {
             let prefixes = settings.all_outboxes().iter().map(|outbox| outbox.router.topic_prefix());
             let is_unused = |prefix: &&str| !prefix.is_empty() && !topics.iter().any(|topic| topic.starts_with(prefix));
             let prefixes =
                 (context.user == User::Check).then(|| prefixes.filter(is_unused).map(str::to_owned).collect());
             sink_check::findings(destination, topics, prefixes).await
         }
-        SinkSettings::Stdout | SinkSettings::Null => Vec::new(),
+        Sink::Stdout | Sink::Null => Vec::new(),
         #[cfg(feature = "kafka")]
-        SinkSettings::Kafka(kafka) => {
+        Sink::Kafka(kafka) => {
             let mut findings = walpost_kafka::check::findings(kafka, &topics).await;
             findings.extend(own_topics(context).await);
             findings
         }
         #[cfg(not(feature = "kafka"))]
-        SinkSettings::Kafka(never) => match *never {},
+        Sink::Kafka(never) => match *never {},
     };
     // A running relay's own events test that.
     findings.retain(|finding| context.user == User::Check || finding.code != codes::DESTINATION_UNTESTED);

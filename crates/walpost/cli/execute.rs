@@ -156,7 +156,7 @@ fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
 /// Loads the configuration, or prints its errors.
 pub(super) fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
     crate::hint::set_config_file(path);
-    reported(config::load_for(purpose, path, &Process))
+    reported(config::load(purpose, path, &Process))
 }
 
 /// `walpost config show`
@@ -186,8 +186,7 @@ fn reported<T>(loaded: Result<T, Error>) -> Option<T> {
 }
 
 pub(super) fn check_config(path: &Path, without_secrets: bool) -> Exit {
-    if without_secrets && let Err(Error::Faulty { path, mut faults }) = config::load_for(Purpose::Relay, path, &Process)
-    {
+    if without_secrets && let Err(Error::Faulty { path, mut faults }) = config::load(Purpose::Relay, path, &Process) {
         let missing = [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE];
         for secret in faults.clone().iter().filter(|error| missing.iter().any(|code| code.is_code_of(&error.reason))) {
             faults.retain(|error| error.key != secret.key);

@@ -87,5 +87,5 @@ pub(super) fn run(options: ImportDebezium) -> Exit {
         },
     };
     let import = commands::Import { files, folder: output, into, version: debezium_version, position };
-    finish(commands::import_for(import, if first_start { Purpose::FirstStart } else { Purpose::Handover }))
+    finish(commands::import(import, if first_start { Purpose::FirstStart } else { Purpose::Handover }))
 }

@@ -94,7 +94,7 @@ impl Repair {
             if confirms_sink {
                 Box::pin(commands::confirm_sink(&settings)).await?;
             }
-            commands::repair_with(settings, request, note).await
+            commands::repair(settings, request, note).await
         })
     }
 

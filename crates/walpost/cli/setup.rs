@@ -111,7 +111,7 @@ impl Init {
             return commands::alter_publication(settings, change.into(), &self.unaffected_slot, self.dry_run).await;
         }
         let extras = Extras { older_rows: self.older_rows.map(Choice::from), ..self.setup.extras() };
-        commands::init_with(settings, extras, self.dry_run).await
+        commands::init(settings, extras, self.dry_run).await
     }
 }
 

@@ -20,11 +20,7 @@ const CONFIRMATIONS: [Code; 4] =
 ///
 /// # Errors
 /// None at present: every failure is reported as a finding.
-pub async fn check(settings: Settings) -> Outcome {
-    check_with(settings, Detail::Short).await
-}
-
-pub(crate) async fn check_with(settings: Settings, detail: Detail) -> Outcome {
+pub(crate) async fn check(settings: Settings, detail: Detail) -> Outcome {
     let mut context = Context::new(&settings, User::Check);
     context.is_verbose = detail == Detail::Full;
     let mut findings = Vec::new();

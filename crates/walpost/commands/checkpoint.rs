@@ -22,7 +22,7 @@ use crate::output;
 
 /// A `walpost checkpoint` subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Checkpoint {
+pub(crate) enum Checkpoint {
     /// Print the checkpoint and the slot's position.
     Show,
     /// Set the checkpoint to the slot's confirmed position.
@@ -35,7 +35,7 @@ pub enum Checkpoint {
 
 /// The destination of `walpost checkpoint copy`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Target {
+pub(crate) enum Target {
     /// The checkpoint table in the source database.
     Postgres,
     /// The file at this path.
@@ -69,7 +69,7 @@ impl Target {
 ///
 /// # Errors
 /// A checkpoint store or the database is unreachable or rejects the request.
-pub async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
+pub(crate) async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
     crate::operations::setting_up::polled::require_wal(&settings, "walpost checkpoint")?;
     match action {
         Checkpoint::Show => show(&settings).await,

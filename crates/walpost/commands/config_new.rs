@@ -229,7 +229,7 @@ async fn needs_polling(sql: &sql::Session, in_wal_mode: &ConnectionSettings) -> 
 
 /// Routes a sample of the rows with the generated file, as if every DECIDE line were deleted.
 async fn try_rows(sql: &sql::Session, text: &str) {
-    let settings = match config::parse_any(text, false, &Process) {
+    let settings = match config::parse(text, false, &Process) {
         Ok(loaded) => loaded.settings,
         Err(errors) => {
             for error in errors {

@@ -55,7 +55,7 @@ const CHANGED_ORDER: &str = "[dlq_changed_order] if you have changed a row's key
 
 /// A `walpost dlq` subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Dlq {
+pub(crate) enum Dlq {
     /// List dead letters.
     List {
         /// Selects the dead letters to list.
@@ -78,7 +78,7 @@ pub enum Dlq {
 
 /// The output format of `walpost dlq show`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DlqFormat {
+pub(crate) enum DlqFormat {
     /// Human-readable text.
     Text,
     /// One JSON object.
@@ -89,7 +89,7 @@ pub enum DlqFormat {
 
 /// The arguments of `walpost dlq replay`, `drop` and `unmark`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Marking {
+pub(crate) struct Marking {
     /// Selects the dead letters to mark.
     pub filter: Filter,
     /// Whether to include the dead letters that are parked behind the selected ones.
@@ -102,17 +102,12 @@ pub struct Marking {
     pub is_meant: bool,
 }
 
-/// Runs a `walpost dlq` subcommand.
+/// Runs a `walpost dlq` subcommand. `note` goes into the audit trail. With `only_failed`, the filter's
+/// [`State::Waiting`] stands for `--state failed`, and so matches no parked or deferred row.
 ///
 /// # Errors
 /// The database or the brokers are unreachable or reject the request, or the arguments are invalid.
-pub async fn dlq(settings: Settings, action: Dlq) -> Outcome {
-    dlq_with(settings, action, None, false).await
-}
-
-/// Like [`dlq`], with a note for the audit trail. With `only_failed`, the filter's [`State::Waiting`] stands for
-/// `--state failed`, and so matches no parked or deferred row.
-pub(crate) async fn dlq_with(settings: Settings, mut action: Dlq, note: Option<String>, only_failed: bool) -> Outcome {
+pub(crate) async fn dlq(settings: Settings, mut action: Dlq, note: Option<String>, only_failed: bool) -> Outcome {
     let key = if let Dlq::Mark(marking) = &action { marking.filter.key.clone() } else { None };
     let audit = Audit::new(&settings, note.as_deref(), key.as_slice());
     match &action {

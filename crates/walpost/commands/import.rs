@@ -13,7 +13,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-pub use offsets::Offsets;
+pub(crate) use offsets::Offsets;
 
 use super::Outcome;
 use crate::config::{self, Process, Settings};
@@ -24,14 +24,14 @@ use walpost_import::connector::Imported;
 use walpost_import::given;
 use walpost_import::given::InputFiles;
 use walpost_import::snapshot::Purpose;
-pub use walpost_import::version::Version;
+pub(crate) use walpost_import::version::Version;
 
 /// A generous limit: a real configuration is a few kilobytes.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// The arguments of `walpost import debezium`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Import {
+pub(crate) struct Import {
     /// The configuration files of the connectors, and of the workers that supply their defaults.
     pub files: Vec<PathBuf>,
     /// The directory in which to write one file per connector. `None` writes to standard output.
@@ -46,23 +46,18 @@ pub struct Import {
 
 /// The source of an imported position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Position {
+pub(crate) enum Position {
     /// The slot's confirmed position.
     Slot,
     /// The offset stored by Kafka Connect.
     Offsets(Offsets),
 }
 
-/// Imports connectors.
+/// Imports connectors for a handover or for a first start.
 ///
 /// # Errors
 /// A file cannot be read or written, or the files contain no connector that can be imported.
-pub async fn import(import: Import) -> Outcome {
-    import_for(import, Purpose::Handover).await
-}
-
-/// Imports connectors for a handover or for a first start.
-pub(crate) async fn import_for(import: Import, purpose: Purpose) -> Outcome {
+pub(crate) async fn import(import: Import, purpose: Purpose) -> Outcome {
     let everything = read(&import.files)?;
     let mut imported = Vec::new();
     for connector in &everything.connectors {
@@ -130,7 +125,7 @@ async fn import_position(imported: &Imported, into: Option<Settings>, position: 
 
 /// Parses the configuration that was generated for a connector.
 fn generated_settings(imported: &Imported) -> Result<Settings, CommandError> {
-    let loaded = config::parse_any(&imported.without_undecided(), false, &Process).map_err(|errors| {
+    let loaded = config::parse(&imported.without_undecided(), false, &Process).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let message = format!(
             "[import_position_refused] cannot import the position of {} yet: {}",

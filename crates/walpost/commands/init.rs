@@ -36,25 +36,11 @@ use crate::report::{self, problems};
 /// The codes of the changes with which the relay does not start.
 const NEED_CONFIRMATION: [codes::Code; 2] = [codes::SINK_CHANGE_UNCONFIRMED, codes::TOPIC_PARTITIONS_CHANGED];
 
-/// The options of `walpost init`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Init {
-    /// Also create the outbox tables.
-    pub with_outbox: bool,
-    /// Print the SQL without running it.
-    pub is_dry_run: bool,
-}
-
 /// Creates the missing database objects and prints a summary, or prints the SQL in a dry run.
 ///
 /// # Errors
 /// The database is unreachable, the role lacks a privilege, or an existing object conflicts with the configuration.
-pub async fn init(settings: Settings, options: Init) -> Outcome {
-    init_with(settings, Extras { with_outbox: options.with_outbox, ..Extras::default() }, options.is_dry_run).await
-}
-
-/// Like [`init`], with the options that the public struct lacks.
-pub(crate) async fn init_with(settings: Settings, extras: Extras, is_dry_run: bool) -> Outcome {
+pub(crate) async fn init(settings: Settings, extras: Extras, is_dry_run: bool) -> Outcome {
     extras.validate(&settings)?;
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     sql.require_own_backend("the set-up of WAL mode")?;

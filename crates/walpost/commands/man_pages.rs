@@ -12,7 +12,7 @@ use crate::manual;
 
 /// Returns the completion script for a shell.
 #[must_use]
-pub fn completions(mut command: Command, shell: Shell) -> Vec<u8> {
+pub(crate) fn completions(mut command: Command, shell: Shell) -> Vec<u8> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "walpost", &mut script);
     script
@@ -22,7 +22,7 @@ pub fn completions(mut command: Command, shell: Shell) -> Vec<u8> {
 ///
 /// # Errors
 /// A page cannot be written.
-pub fn man(command: Command, directory: &Path) -> Outcome {
+pub(crate) fn man(command: Command, directory: &Path) -> Outcome {
     let examples = command.get_after_long_help().map(ToString::to_string).unwrap_or_default();
     let command = command.after_long_help(format!("{examples}\n\n{}", Exit::table()));
     clap_mangen::generate_to(command, directory).map_err(|cause| write_error(directory, &cause))?;

@@ -26,7 +26,7 @@ use crate::runtime::fill::RepairLock;
 
 /// The arguments of `walpost repair`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Repair {
+pub(crate) struct Repair {
     /// The recovery option to run. `None` lists all options.
     pub way: Option<RecoveryOption>,
     /// The settings for filling the gap, which also apply to previews.
@@ -39,7 +39,7 @@ pub struct Repair {
 
 /// A way to recover when the relay refuses to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RecoveryOption {
+pub(crate) enum RecoveryOption {
     /// Continue from the slot's confirmed position.
     AdoptSlot,
     /// Recreate the slot and accept the loss of the rows in the gap.
@@ -48,16 +48,11 @@ pub enum RecoveryOption {
     Fill,
 }
 
-/// Prints the diagnosis, or previews or runs a recovery option.
+/// Prints the diagnosis, or previews or runs a recovery option. `note` goes into the audit trail.
 ///
 /// # Errors
 /// The database is unreachable, or the chosen option is not possible.
-pub async fn repair(settings: Settings, request: Repair) -> Outcome {
-    repair_with(settings, request, None).await
-}
-
-/// Like [`repair`], with a note for the audit trail.
-pub(crate) async fn repair_with(settings: Settings, request: Repair, note: Option<String>) -> Outcome {
+pub(crate) async fn repair(settings: Settings, request: Repair, note: Option<String>) -> Outcome {
     let audit = Audit::new(&settings, note.as_deref(), &[]);
     crate::operations::setting_up::polled::require_wal(&settings, "walpost repair")?;
     long_reads::command(&settings, run(&settings, request, &audit)).await

@@ -40,7 +40,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// The relay hit an error that it does not retry.
-pub async fn run(settings: Settings, until: Option<Lsn>) -> Outcome {
+pub(crate) async fn run(settings: Settings, until: Option<Lsn>) -> Outcome {
     if until.is_some() {
         require_wal(&settings, "--until")?;
     }
@@ -166,13 +166,13 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
         End::Position(position) => Some(position),
         End::Drained(position) => position,
     };
-    let mut supervisor = Supervisor::of_sink(settings, until, sink, stop, clock, seed(), recorder);
+    let mut supervisor = Supervisor::new(settings, until, sink, stop, clock, seed(), recorder);
     supervisor.awaits_stop = is_drain;
     #[cfg(feature = "kafka")]
     if let Some(topic) = supervisor.open_dlq().into_topic() {
         spawn_local(dlq_age::follow_topic(topic, status.clone()));
     }
-    let (sink, outcome) = supervisor.supervise(on_first_stream).await;
+    let (sink, outcome) = supervisor.run(on_first_stream).await;
     close(sink, exporter).await;
     if outcome.is_ok() {
         tracing::info!(code = "stopped", "stopped; the next start sends no event again");
@@ -226,7 +226,7 @@ fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandE
         route: Some(Route::of(settings)),
         dead_letters: Some(crate::operations::monitoring::dlq_listing::cache(settings)),
     };
-    server::spawn_with(listener, status.clone(), about, probe, options)
+    server::spawn(listener, status.clone(), about, probe, options)
         .map_err(|error| CommandError::because(Exit::Unexpected, error))?;
     tracing::info!(code = "http_listening", %address, "serving the status page, /metrics, /livez and /readyz");
     Ok(())

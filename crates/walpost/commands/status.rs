@@ -39,7 +39,7 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The output format of `walpost status`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StatusFormat {
+pub(crate) enum StatusFormat {
     /// Human-readable text.
     Table,
     /// One JSON object.
@@ -68,11 +68,7 @@ enum Source<'a> {
 ///
 /// # Errors
 /// None at present: every failure is reported as a finding.
-pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
-    status_with(settings, format, Detail::Short).await
-}
-
-pub(crate) async fn status_with(settings: Settings, format: StatusFormat, detail: Detail) -> Outcome {
+pub(crate) async fn status(settings: Settings, format: StatusFormat, detail: Detail) -> Outcome {
     let context = Context::new(&settings, User::Status);
     let (source, relay) = tokio::join!(read_source(&context), endpoint::query(&settings));
     let mut status =

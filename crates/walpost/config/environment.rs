@@ -12,7 +12,7 @@ use crate::input;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A source of environment variables and files.
-pub trait Environment {
+pub(crate) trait Environment {
     /// Returns the value of an environment variable, or `None` if it is unset or not UTF-8.
     fn variable(&self, name: &str) -> Option<String>;
 
@@ -73,7 +73,7 @@ fn random_uuid() -> String {
 
 /// The real environment variables and file system of this process.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Process;
+pub(crate) struct Process;
 
 impl Environment for Process {
     fn variable(&self, name: &str) -> Option<String> {

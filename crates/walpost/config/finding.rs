@@ -11,7 +11,7 @@ pub(super) const MAX_ERRORS: usize = 100;
 
 /// A position in the file. Lines and columns start at 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub(crate) struct Place {
     /// The line number.
     pub line: usize,
     /// The column, counted in characters.
@@ -32,7 +32,7 @@ impl Place {
 
 /// An error or a warning about one key. An error prevents startup, and a warning does not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyFinding {
+pub(crate) struct KeyFinding {
     /// The key with its section, such as `source.slot` or `outbox[1].table`. Empty if the finding is about the whole
     /// file.
     pub key: String,
@@ -118,7 +118,7 @@ impl Findings {
 
 /// The reason why a configuration file could not be loaded.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The file cannot be read.
     #[error("[config_unreadable] cannot read the configuration file \"{}\"", .path.display())]
     Unreadable {

@@ -4,7 +4,7 @@ use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
 /// The environment variable that overrides `log.level`.
-pub const VARIABLE: &str = "WALPOST_LOG";
+pub(crate) const VARIABLE: &str = "WALPOST_LOG";
 
 /// The prefix of all of walpost's log targets.
 pub(crate) const OURS: &str = "walpost";
@@ -13,7 +13,7 @@ pub(crate) const OURS: &str = "walpost";
 ///
 /// # Errors
 /// Returns a message that says why the filter is invalid and lists the accepted forms.
-pub fn check(filter: &str) -> Result<(), String> {
+pub(crate) fn check(filter: &str) -> Result<(), String> {
     const LEVELS: &str = "error, warn, info, debug or trace, or directives such as info,walpost_kafka=debug";
     let is_directive_or_level = |word: &str| word.contains('=') || word.trim().parse::<LevelFilter>().is_ok();
     // `EnvFilter` treats an unknown word as a target, so a misspelled level would silence all other targets.

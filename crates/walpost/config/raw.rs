@@ -112,7 +112,7 @@ pub(super) use failures::{DeadLetter, DlqStoreChoice, Keep, OnBadRow, OnClosedRo
 use poll::{Layout, Mode, Poll};
 pub(super) use protection::{Guard, Limits};
 use retention::{Reconcile, Retention};
-pub use telemetry::LogFormat;
+pub(crate) use telemetry::LogFormat;
 pub(crate) use telemetry::LogStyle;
 pub(super) use telemetry::{Http, Log};
 

@@ -17,13 +17,13 @@ mod session;
 
 pub(super) use self::adapters::undecided;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-pub use adapters::KafkaSettings;
+pub(crate) use adapters::KafkaSettings;
 pub(super) use conversion::from_file;
 pub(crate) use conversion::password_of;
-pub(crate) use destination::{Destination, SinkSettings};
+pub(crate) use destination::Destination;
 pub(crate) use guard::Guard;
 pub(crate) use http_token::HttpToken;
 pub(crate) use outboxes::Backfill;
@@ -37,11 +37,11 @@ use walpost_postgres::wal::stream::{Engine, StreamSettings};
 use walpost_postgres::{ConnectionSettings, SlotName, poll};
 
 use super::Omitted;
-pub use super::raw::LogFormat;
+pub(crate) use super::raw::LogFormat;
 
 /// The whole configuration of one relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settings {
+pub(crate) struct Settings {
     name: String,
     source: Source,
     outboxes: OutboxList,
@@ -50,9 +50,7 @@ pub struct Settings {
     pub(crate) is_imported: bool,
     poll: poll::Options,
     checkpoint: Checkpoint,
-    /// If there is a `destination`, this is a placeholder, which the public loaders never return.
     sink: Sink,
-    destination: Option<Destination>,
     /// The secrets that this command has no use for, and could not read.
     pub(crate) omitted: Omitted,
     dead_letter: DeadLetter,
@@ -73,13 +71,13 @@ pub struct Settings {
 impl Settings {
     /// Returns the relay's name, under which its checkpoint is stored.
     #[must_use]
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
     /// Returns the `[source]` settings.
     #[must_use]
-    pub fn source(&self) -> &Source {
+    pub(crate) fn source(&self) -> &Source {
         &self.source
     }
 
@@ -95,19 +93,19 @@ impl Settings {
 
     /// Returns the `[checkpoint]` settings.
     #[must_use]
-    pub fn checkpoint(&self) -> &Checkpoint {
+    pub(crate) fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
     }
 
     /// Returns the sink.
     #[must_use]
-    pub fn sink(&self) -> &Sink {
+    pub(crate) fn sink(&self) -> &Sink {
         &self.sink
     }
 
     /// Returns the `[dead_letter]` settings.
     #[must_use]
-    pub fn dead_letter(&self) -> &DeadLetter {
+    pub(crate) fn dead_letter(&self) -> &DeadLetter {
         &self.dead_letter
     }
 
@@ -124,7 +122,7 @@ impl Settings {
 
     /// Returns the in-flight limits.
     #[must_use]
-    pub fn limits(&self) -> Limits {
+    pub(crate) fn limits(&self) -> Limits {
         self.limits
     }
 
@@ -140,19 +138,19 @@ impl Settings {
 
     /// Returns the retry backoff.
     #[must_use]
-    pub fn retry(&self) -> Retry {
+    pub(crate) fn retry(&self) -> Retry {
         self.retry
     }
 
     /// Returns how long a shutdown waits for in-flight records. Zero means that it does not wait.
     #[must_use]
-    pub fn stop_timeout(&self) -> Duration {
+    pub(crate) fn stop_timeout(&self) -> Duration {
         self.stop_timeout
     }
 
     /// Returns the `[http]` settings.
     #[must_use]
-    pub fn http(&self) -> Http {
+    pub(crate) fn http(&self) -> Http {
         self.http
     }
 
@@ -163,14 +161,14 @@ impl Settings {
 
     /// Returns the `[log]` settings.
     #[must_use]
-    pub fn log(&self) -> &Log {
+    pub(crate) fn log(&self) -> &Log {
         &self.log
     }
 }
 
 /// The source database, with its replication slot and publications.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Source {
+pub(crate) struct Source {
     connection: ConnectionSettings,
     slot: SlotName,
     publications: Vec<String>,
@@ -195,45 +193,45 @@ impl Source {
 
     /// Returns the PostgreSQL connection settings.
     #[must_use]
-    pub fn connection(&self) -> &ConnectionSettings {
+    pub(crate) fn connection(&self) -> &ConnectionSettings {
         &self.connection
     }
 
     /// Returns the name of the replication slot.
     #[must_use]
-    pub fn slot(&self) -> &SlotName {
+    pub(crate) fn slot(&self) -> &SlotName {
         &self.slot
     }
 
     /// Returns the publication names as they appear in the catalog. There is at least one, and there are no duplicates.
     #[must_use]
-    pub fn publications(&self) -> &[String] {
+    pub(crate) fn publications(&self) -> &[String] {
         &self.publications
     }
 
     /// Returns whether `walpost run` may create missing objects (`source.create`).
     #[must_use]
-    pub fn may_create(&self) -> bool {
+    pub(crate) fn may_create(&self) -> bool {
         self.may_create
     }
 
     /// Returns whether the slot should be a failover slot (`source.failover`).
     #[must_use]
-    pub fn is_for_standbys(&self) -> bool {
+    pub(crate) fn is_for_standbys(&self) -> bool {
         self.is_for_standbys
     }
 
     /// Returns `wal_sender_timeout` for the replication connection. It is at least one second, and its milliseconds fit
     /// a PostgreSQL integer.
     #[must_use]
-    pub fn wal_sender_timeout(&self) -> Duration {
+    pub(crate) fn wal_sender_timeout(&self) -> Duration {
         self.wal_sender_timeout
     }
 
     /// Returns the settings for streaming from this slot at `start`. The stream immediately confirms `acknowledged` to
     /// the server.
     #[must_use]
-    pub fn stream(&self, start: Lsn, acknowledged: Lsn) -> StreamSettings {
+    pub(crate) fn stream(&self, start: Lsn, acknowledged: Lsn) -> StreamSettings {
         StreamSettings::new(self.slot.clone(), self.publications.clone(), start, acknowledged)
             .with_wal_sender_timeout(self.wal_sender_timeout)
             .with_engine(self.engine)
@@ -242,11 +240,13 @@ impl Source {
 
 /// Where the checkpoint is stored and how often it is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     store: Store,
     topic: String,
     transaction_limits: TransactionLimits,
+    /// The maximum time between checkpoints while records are being delivered.
     interval: Duration,
+    /// The number of settled events that triggers a checkpoint. It is at least one.
     events: u64,
     idle: Idle,
 }
@@ -262,45 +262,27 @@ struct TransactionLimits {
 impl Checkpoint {
     /// Returns the checkpoint store.
     #[must_use]
-    pub fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Store {
         &self.store
     }
 
     /// Returns whether the checkpoint is stored separately from the slot's own position.
     #[must_use]
-    pub fn is_beside_the_slot(&self) -> bool {
+    pub(crate) fn is_beside_the_slot(&self) -> bool {
         !matches!(self.store, Store::Slot)
     }
 
     /// Returns `checkpoint.topic`. It is set even if the store is not `kafka`, so that a checkpoint can be copied there
     /// before switching stores.
     #[must_use]
-    pub fn topic(&self) -> &str {
+    pub(crate) fn topic(&self) -> &str {
         &self.topic
-    }
-
-    /// Returns the maximum time between checkpoints while records are being delivered.
-    #[must_use]
-    pub fn interval(&self) -> Duration {
-        self.interval
-    }
-
-    /// Returns the number of settled events that triggers a checkpoint. It is at least one.
-    #[must_use]
-    pub fn events(&self) -> u64 {
-        self.events
-    }
-
-    /// Returns the thresholds for idle checkpoints.
-    #[must_use]
-    pub fn idle(&self) -> Idle {
-        self.idle
     }
 }
 
 /// The checkpoint store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Store {
+pub(crate) enum Store {
     /// A row in the source database.
     Postgres,
     /// The file at this path.
@@ -313,70 +295,31 @@ pub enum Store {
 
 /// The thresholds for writing a checkpoint while there are no events to deliver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Idle {
+struct Idle {
+    /// The minimum time between idle checkpoints.
     interval: Duration,
+    /// The number of WAL bytes that triggers one.
     bytes: u64,
+    /// The checkpoint age after which any new WAL triggers one.
     max_age: Duration,
-}
-
-impl Idle {
-    /// Returns the minimum time between idle checkpoints.
-    #[must_use]
-    pub fn interval(&self) -> Duration {
-        self.interval
-    }
-
-    /// Returns the number of WAL bytes that triggers an idle checkpoint.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// Returns the checkpoint age after which any new WAL triggers an idle checkpoint.
-    #[must_use]
-    pub fn max_age(&self) -> Duration {
-        self.max_age
-    }
 }
 
 /// The destination of the records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Sink {
+pub(crate) enum Sink {
     /// A Kafka cluster.
     Kafka(KafkaSettings),
     /// Standard output.
     Stdout,
     /// Discards all records.
     Null,
-}
-
-impl Sink {
-    /// Returns the value of `sink.type`.
-    #[must_use]
-    pub fn word(&self) -> &'static str {
-        match self {
-            Self::Kafka(_) => "kafka",
-            Self::Stdout => "stdout",
-            Self::Null => "null",
-        }
-    }
-
-    /// Describes the destination for messages, such as `kafka 127.0.0.1:9092`.
-    #[must_use]
-    pub fn place(&self) -> String {
-        match self {
-            #[cfg(feature = "kafka")]
-            Self::Kafka(kafka) => format!("kafka {}", kafka.servers()),
-            #[cfg(not(feature = "kafka"))]
-            Self::Kafka(never) => match *never {},
-            Self::Stdout | Self::Null => self.word().to_owned(),
-        }
-    }
+    /// A broker or endpoint that has its own crate and its own `[sink.TYPE]` section.
+    Destination(Destination),
 }
 
 /// The settings of the dead-letter queue (DLQ).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeadLetter {
+pub(crate) struct DeadLetter {
     store: DlqStoreKind,
     topic: String,
     policy: Policy,
@@ -387,7 +330,7 @@ pub struct DeadLetter {
 
 /// Where dead letters are stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DlqStoreKind {
+pub(crate) enum DlqStoreKind {
     /// The table `walpost.dead_letter` of the source database.
     Postgres,
     /// A topic on the sink's Kafka cluster.
@@ -397,50 +340,50 @@ pub enum DlqStoreKind {
 impl DeadLetter {
     /// Returns the DLQ store.
     #[must_use]
-    pub fn store(&self) -> &DlqStoreKind {
+    pub(crate) fn store(&self) -> &DlqStoreKind {
         &self.store
     }
 
     /// Returns `dead_letter.topic`. It is set even if the store is not `kafka`.
     #[must_use]
-    pub fn topic(&self) -> &str {
+    pub(crate) fn topic(&self) -> &str {
         &self.topic
     }
 
     /// Returns the policy that the session applies to undeliverable rows.
     #[must_use]
-    pub fn policy(&self) -> &Policy {
+    pub(crate) fn policy(&self) -> &Policy {
         &self.policy
     }
 
     /// Returns how long a replayed or dropped dead letter is kept. It is at least one day.
     #[must_use]
-    pub fn keep_ended(&self) -> Duration {
+    pub(crate) fn keep_ended(&self) -> Duration {
         self.keep_ended
     }
 
     /// Returns whether the policy can dead-letter a row, and therefore needs a store.
     #[must_use]
-    pub fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         self.policy.needs_store()
     }
 
     /// Returns whether the DLQ is in use and stores row references instead of whole rows.
     #[must_use]
-    pub fn keeps_references(&self) -> bool {
+    pub(crate) fn keeps_references(&self) -> bool {
         self.is_used() && self.policy.keep == Keep::Reference
     }
 
     /// Returns whether the DLQ is in use and is stored in the PostgreSQL table.
     #[must_use]
-    pub fn is_used_table(&self) -> bool {
+    pub(crate) fn is_used_table(&self) -> bool {
         self.is_used() && self.store == DlqStoreKind::Postgres
     }
 }
 
 /// The limits on records in flight to the sink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub(crate) struct Limits {
     in_flight_records: usize,
     in_flight_bytes: usize,
     rate: RateLimit,
@@ -453,21 +396,21 @@ impl Limits {
 
     /// Returns the maximum number of records in flight. It is at least one.
     #[must_use]
-    pub fn in_flight_records(&self) -> usize {
+    pub(crate) fn in_flight_records(&self) -> usize {
         self.in_flight_records
     }
 
     /// Returns the maximum total size of the records in flight, in bytes as counted by
     /// [`Record::weight`](walpost_core::record::Record::weight). It is at least one.
     #[must_use]
-    pub fn in_flight_bytes(&self) -> usize {
+    pub(crate) fn in_flight_bytes(&self) -> usize {
         self.in_flight_bytes
     }
 }
 
 /// The bounds of the retry backoff.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Retry {
+pub(crate) struct Retry {
     initial: Duration,
     max: Duration,
 }
@@ -475,20 +418,20 @@ pub struct Retry {
 impl Retry {
     /// Returns the delay before the first retry. It is at least one millisecond.
     #[must_use]
-    pub fn initial(&self) -> Duration {
+    pub(crate) fn initial(&self) -> Duration {
         self.initial
     }
 
     /// Returns the maximum delay. It is at least the initial delay.
     #[must_use]
-    pub fn max(&self) -> Duration {
+    pub(crate) fn max(&self) -> Duration {
         self.max
     }
 }
 
 /// The settings of the metrics and health endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Http {
+pub(crate) struct Http {
     listen: Option<SocketAddr>,
     stalled_after: Duration,
 }
@@ -496,20 +439,20 @@ pub struct Http {
 impl Http {
     /// Returns the listen address, or `None` if the server is disabled.
     #[must_use]
-    pub fn listen(&self) -> Option<SocketAddr> {
+    pub(crate) fn listen(&self) -> Option<SocketAddr> {
         self.listen
     }
 
     /// Returns how long pending work may stall before `/readyz` fails. It is at least one second.
     #[must_use]
-    pub fn stalled_after(&self) -> Duration {
+    pub(crate) fn stalled_after(&self) -> Duration {
         self.stalled_after
     }
 }
 
 /// The log settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Log {
+pub(crate) struct Log {
     format: LogFormat,
     style: super::raw::LogStyle,
     filter: String,
@@ -530,24 +473,13 @@ impl Log {
 
     /// Returns the format of log lines.
     #[must_use]
-    pub fn format(&self) -> LogFormat {
+    pub(crate) fn format(&self) -> LogFormat {
         self.format
     }
 
     /// Returns the validated log level or filter directives.
     #[must_use]
-    pub fn filter(&self) -> &str {
+    pub(crate) fn filter(&self) -> &str {
         &self.filter
-    }
-}
-
-impl Store {
-    /// Returns the path of the checkpoint file, or `None` for the other stores.
-    #[must_use]
-    pub fn path(&self) -> Option<&Path> {
-        match self {
-            Self::File(path) => Some(path),
-            Self::Postgres | Self::Slot | Self::Kafka(_) => None,
-        }
     }
 }

@@ -14,7 +14,7 @@ use self::secrets::Hider;
 use super::overrides::Overrides;
 use super::raw::{self, Section};
 use super::reader::join;
-use super::{Environment, Error, Purpose, Settings, is_replaced_by_variables, load_for};
+use super::{Environment, Error, Purpose, Settings, is_replaced_by_variables, load};
 
 /// The column at which the origins begin, unless a line is longer.
 const ORIGIN_COLUMN: usize = 60;
@@ -24,9 +24,9 @@ const ORIGIN_COLUMN: usize = 60;
 /// # Errors
 /// The file is unreadable or invalid. A secret that this machine lacks is no error.
 pub(crate) fn render(path: &Path, env: &dyn Environment) -> Result<String, Error> {
-    let loaded = match load_for(Purpose::Inspection, path, env) {
+    let loaded = match load(Purpose::Inspection, path, env) {
         Err(Error::Faulty { faults, .. }) if faults.iter().any(super::purpose::is_missing_secret) => {
-            load_for(Purpose::Migration, path, env)?
+            load(Purpose::Migration, path, env)?
         }
         loaded => loaded?,
     };

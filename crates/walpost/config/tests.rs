@@ -25,7 +25,7 @@ const MINIMAL: &str =
 const STDOUT: &str = "[sink]\ntype = \"stdout\"\n";
 
 fn parse_fake(text: &str) -> Result<Loaded, Vec<KeyFinding>> {
-    parse_any(text, false, &Fake::default())
+    parse(text, false, &Fake::default())
 }
 
 /// Returns the minimal configuration with extra `[source]` lines and extra sections. Adds a sink if `sections` has
@@ -38,11 +38,20 @@ fn with(source: &str, sections: &str) -> String {
 }
 
 #[test]
+fn reference_example_is_valid() {
+    let page = reference::render();
+    let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    let loaded = parse_fake(example).unwrap();
+    assert_eq!(loaded.warnings, []);
+    assert_eq!(loaded.settings.outboxes().len(), 1);
+}
+
+#[test]
 fn all_references_together_have_a_size_limit() {
     let env = Fake::default().with_file("/big", &"x".repeat(1 << 20));
     let section = |number| format!("[[outbox]]\ntable = \"t{number}\"\ntime_column = \"${{file:/big}}\"\n");
     let sections: String = (0..900).map(section).collect();
-    let errors = parse_any(&with("", &sections), false, &env).unwrap_err();
+    let errors = parse(&with("", &sections), false, &env).unwrap_err();
     let too_large = errors.iter().filter(|error| error.reason.starts_with("[config_too_large]"));
     assert_eq!(too_large.map(|error| error.key.as_str()).collect::<Vec<_>>(), ["outbox[64].time_column"]);
 }
@@ -60,12 +69,11 @@ fn minimal_configuration_uses_defaults() {
         ["public.outbox"]
     );
     let checkpoint = settings.checkpoint();
-    assert_eq!((checkpoint.store(), checkpoint.events()), (&Store::Postgres, 50_000));
-    assert_eq!(
-        (checkpoint.interval(), checkpoint.idle().interval()),
-        (Duration::from_secs(1), Duration::from_secs(10))
-    );
-    assert_eq!((checkpoint.idle().bytes(), checkpoint.idle().max_age()), (1 << 20, Duration::from_secs(300)));
+    assert_eq!(checkpoint.store(), &Store::Postgres);
+    let feedback = settings.session().feedback;
+    assert_eq!((feedback.checkpoint_interval, feedback.checkpoint_events), (Duration::from_secs(1), 50_000));
+    assert_eq!(feedback.idle_interval, Duration::from_secs(10));
+    assert_eq!((feedback.idle_bytes, feedback.idle_age), (1 << 20, Duration::from_secs(300)));
     assert!(settings.prints_records());
     assert_eq!((settings.limits().in_flight_records(), settings.limits().in_flight_bytes()), (50_000, 32 << 20));
     assert_eq!(
@@ -109,7 +117,7 @@ fn parses_a_full_configuration() {
     assert_eq!(settings.source().publications(), ["a", "B,x"]);
     let tables: Vec<_> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
     assert_eq!(tables, ["public.outbox", r#""Order"."Outbox""#]);
-    assert_eq!(settings.checkpoint().store().path(), Some(Path::new("/var/lib/walpost/checkpoint")));
+    assert_eq!(settings.checkpoint().store(), &Store::File("/var/lib/walpost/checkpoint".into()));
     assert!(settings.kafka().is_some());
 }
 
@@ -205,8 +213,8 @@ fn expands_references_except_router_groups() {
     assert!(settings.source().may_create());
     assert_eq!(settings.outboxes()[0].table.to_string(), "app.outbox");
     assert_eq!(settings.checkpoint().store(), &Store::Slot);
-    assert_eq!(settings.checkpoint().idle().bytes(), 2 << 20);
-    assert_eq!(settings.checkpoint().interval(), Duration::from_millis(5));
+    assert_eq!(settings.session().feedback.idle_bytes, 2 << 20);
+    assert_eq!(settings.session().feedback.checkpoint_interval, Duration::from_millis(5));
     assert_eq!(settings.limits().in_flight_records(), 7);
     let literal =
         text.replace("${SLOT}", "orders").replace("${file:/run/brokers}", "k1:9092,k2:9092").replace("a$$b", "a${B}");

@@ -13,7 +13,7 @@ use crate::telemetry::events;
 
 /// An error from the setup or another operation.
 #[derive(Debug)]
-pub enum SetupError {
+pub(crate) enum SetupError {
     /// PostgreSQL is unreachable or rejected a statement.
     Postgres(PostgresError),
     /// The checkpoint store is unreachable or rejected a request.

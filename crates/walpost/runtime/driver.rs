@@ -18,9 +18,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 
-pub use checkpointer::Checkpointer;
-pub use describer::{DescribeTimeouts, Describer, describer_for};
-pub use dlq_writer::DlqWriter;
+pub(crate) use checkpointer::Checkpointer;
+pub(crate) use describer::{Describer, describer_for};
+pub(crate) use dlq_writer::DlqWriter;
 use report::Report;
 pub(crate) use throttled_log::LossLog;
 use throttled_log::{ConclusionLog, DeadLetterLog};
@@ -32,12 +32,12 @@ use walpost_core::wal::session::Start;
 use walpost_core::wal::session::{Cause, End, Session};
 
 use crate::runtime::signals;
-pub use crate::telemetry::clock::Clock;
+pub(crate) use crate::telemetry::clock::Clock;
 use crate::telemetry::recorder::Recorder;
 
 /// The outcome of driving a session.
 #[derive(Debug)]
-pub struct Driven<E> {
+pub(crate) struct Driven<E> {
     /// How the session ended.
     pub end: End,
     /// The error that ended the source, if it failed.
@@ -48,7 +48,7 @@ pub struct Driven<E> {
 
 /// Inputs from outside the session, and the recorder for its status.
 #[derive(Debug)]
-pub struct Signals<'a, Stop, Gone> {
+pub(crate) struct Signals<'a, Stop, Gone> {
     /// Completes when the relay should stop.
     pub stop: Stop,
     /// Completes when the server ends the relay's SQL session, which is the first sign of a shutdown. The driver then
@@ -60,7 +60,7 @@ pub struct Signals<'a, Stop, Gone> {
 
 /// The background tasks of a session.
 #[derive(Debug)]
-pub struct Workers {
+pub(crate) struct Workers {
     /// Writes checkpoints.
     pub checkpointer: Checkpointer,
     /// Reads table descriptions from the catalog.

@@ -35,14 +35,14 @@ pub(crate) fn within_deadline(timeout: Duration) -> Duration {
 
 /// A handle that reports whether a stop was requested. Clones share the same state.
 #[derive(Debug, Clone)]
-pub struct Stop(watch::Receiver<bool>);
+pub(crate) struct Stop(watch::Receiver<bool>);
 
 impl Stop {
     /// Installs the signal handlers. Must be called within a `LocalSet`.
     ///
     /// # Errors
     /// Fails if a handler cannot be installed.
-    pub fn listen() -> std::io::Result<Self> {
+    pub(crate) fn listen() -> std::io::Result<Self> {
         Self::listen_with(watch::Sender::new(false))
     }
 
@@ -91,12 +91,12 @@ impl Stop {
 
     /// Returns whether a stop was requested.
     #[must_use]
-    pub fn is_asked(&self) -> bool {
+    pub(crate) fn is_asked(&self) -> bool {
         *self.0.borrow()
     }
 
     /// Waits until a stop is requested.
-    pub async fn asked(&mut self) {
+    pub(crate) async fn asked(&mut self) {
         // The signal task never ends, so this cannot fail. If it did, waiting forever would still be correct.
         if self.0.wait_for(|is_asked| *is_asked).await.is_err() {
             std::future::pending::<()>().await;

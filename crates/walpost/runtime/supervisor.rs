@@ -47,7 +47,7 @@ use watches::Watches;
 
 use crate::backends::dlq;
 use crate::backends::dlq::AnyDlq;
-use crate::backends::sink::{AnySink, SelectedSink};
+use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::Outcome;
 use crate::operations::long_reads;
@@ -61,7 +61,7 @@ const STANDBY_RETRY_CEILING: Duration = Duration::from_secs(3);
 
 /// Runs one session after another, and keeps the state that outlives a connection.
 #[derive(Debug)]
-pub struct Supervisor {
+pub(crate) struct Supervisor {
     /// The settings of the file.
     configured: Settings,
     /// The same, without the outboxes whose setup has not run yet.
@@ -139,20 +139,7 @@ impl Supervisor {
     /// Creates a supervisor, which stops at `until` if that is given. `seed` seeds the retry jitter, so that relays do
     /// not retry in step.
     #[must_use]
-    pub fn new(
-        settings: Settings,
-        until: Option<Lsn>,
-        sink: AnySink,
-        stop: Stop,
-        clock: Clock,
-        seed: u64,
-        recorder: Recorder,
-    ) -> Self {
-        Self::of_sink(settings, until, sink.into(), stop, clock, seed, recorder)
-    }
-
-    /// Like [`new`](Self::new), for any sink. Run the result with [`supervise`](Self::supervise).
-    pub(crate) fn of_sink(
+    pub(crate) fn new(
         settings: Settings,
         until: Option<Lsn>,
         sink: SelectedSink,
@@ -187,12 +174,7 @@ impl Supervisor {
     /// the first stream has started.
     ///
     /// Returns the sink with the outcome, and the caller must close it.
-    pub async fn run(self, on_first_stream: impl Fn()) -> (AnySink, Outcome) {
-        let (sink, outcome) = self.supervise(on_first_stream).await;
-        (sink.try_into().expect("the public constructor takes an AnySink"), outcome)
-    }
-
-    pub(crate) async fn supervise(mut self, on_first_stream: impl Fn()) -> (SelectedSink, Outcome) {
+    pub(crate) async fn run(mut self, on_first_stream: impl Fn()) -> (SelectedSink, Outcome) {
         loop {
             let ending = self.attempt(&on_first_stream).await;
             self.sink.close_extra_clients();

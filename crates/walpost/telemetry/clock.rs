@@ -7,20 +7,20 @@ use walpost_core::time::Moment;
 /// The monotonic clock that sessions use. It keeps running while the process is stopped, but on Linux it pauses while
 /// the machine is suspended.
 #[derive(Debug, Clone, Copy)]
-pub struct Clock {
+pub(crate) struct Clock {
     origin: Instant,
 }
 
 impl Clock {
     /// Starts a clock whose origin is now.
     #[must_use]
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self { origin: Instant::now() }
     }
 
     /// Returns the current time.
     #[must_use]
-    pub fn now(self) -> Moment {
+    pub(crate) fn now(self) -> Moment {
         Moment::since_origin(self.origin.elapsed())
     }
 

@@ -7,15 +7,11 @@ use walpost_core::codes;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::Failure;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
-use walpost_core::port::Refusal;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding, raise};
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::record::Record;
 use walpost_core::router::InvalidOperation;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::rows::Name;
@@ -27,12 +23,11 @@ use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::inspect::LateMember;
 use walpost_postgres::own_records::publisher::Predecessor;
 
-use super::event_log;
 use crate::hint::command;
 
 /// Appends the remedy, if there is one, to an error message.
 #[must_use]
-pub fn with_remedy(message: &str, remedy: Option<&str>) -> String {
+pub(crate) fn with_remedy(message: &str, remedy: Option<&str>) -> String {
     match remedy {
         Some(remedy) => format!("{message}; {remedy}"),
         None => message.to_owned(),
@@ -50,7 +45,7 @@ pub(crate) fn warning_text(message: &str) {
 }
 
 /// Logs the result of a startup check that allows the relay to start.
-pub fn start(state: &StartState) {
+pub(crate) fn start(state: &StartState) {
     let text = state.message();
     let (code, message) = code::split(&text);
     match state {
@@ -61,7 +56,7 @@ pub fn start(state: &StartState) {
 
 /// Warns that the server failed while it decoded the WAL between the slot's position and the checkpoint. This happens,
 /// for example, if the publication was created within that range.
-pub fn not_retraced(slot: &str, position: Lsn) {
+pub(crate) fn not_retraced(slot: &str, position: Lsn) {
     tracing::warn!(
         code = "checkpoint_not_reached",
         "the stream ended before it reached the checkpoint; unless the server was restored from an older backup, all \
@@ -95,13 +90,9 @@ fn fill_hint(condition: &str) -> Hint {
     Hint::new(format!("{condition}{steps}")).walpost("repair --fill --since TIME")
 }
 
-/// Warns about each outbox that may not have been published throughout the WAL that the slot retains.
-pub fn late_members(late: &[LateMember], outboxes: &[Outbox]) {
-    late_members_with(late, outboxes, &[]);
-}
-
-/// Like [`late_members`]. An outbox with a recorded gap is only logged, because that record lasts until it is resolved.
-pub(crate) fn late_members_with(late: &[LateMember], outboxes: &[Outbox], recorded_gaps: &[TableName]) {
+/// Warns about each outbox that may not have been published throughout the WAL that the slot retains. An
+/// outbox with a recorded gap is only logged, because that record lasts until it is resolved.
+pub(crate) fn late_members(late: &[LateMember], outboxes: &[Outbox], recorded_gaps: &[TableName]) {
     for LateMember { table, is_added } in late {
         if !outboxes.iter().any(|outbox| outbox.table == *table) {
             continue;
@@ -127,7 +118,7 @@ pub(crate) fn late_members_with(late: &[LateMember], outboxes: &[Outbox], record
 }
 
 /// Logs the first delivery of this process and how long after startup it came.
-pub fn delivered(now: Moment) {
+pub(crate) fn delivered(now: Moment) {
     static LOGGED: Once = Once::new();
     LOGGED.call_once(|| {
         destination_checked(true);
@@ -144,7 +135,7 @@ pub(crate) fn destination_checked(is_usable: bool) {
 }
 
 /// Logs the summary of a session that has ended.
-pub fn ended(session: &Session, end: &End) {
+pub(crate) fn ended(session: &Session, end: &End) {
     let counters = session.counters();
     tracing::info!(code = "stream_summary",
         position = %end.position,
@@ -207,7 +198,7 @@ pub(crate) fn unclean_stop(previous: &Predecessor, since: Option<Timestamp>) {
 }
 
 /// Logs a failure that concerns no single event, such as that of a Kafka transaction.
-pub fn undelivered(failure: &Failure) {
+pub(crate) fn undelivered(failure: &Failure) {
     tracing::warn!(
         code = "record_retried",
         class = ?failure.class,
@@ -217,54 +208,37 @@ pub fn undelivered(failure: &Failure) {
 }
 
 /// Logs the number of failed deliveries that were not logged individually.
-pub fn more_undelivered(records: u64) {
+pub(crate) fn more_undelivered(records: u64) {
     tracing::warn!(code = "records_retried", records, "more records failed delivery; retrying in order");
 }
 
-/// Logs a record that the sink rejected. The log line always reports it as attempt 1.
-pub fn refused(record: &Record, refusal: &Refusal) {
-    if let Refusal::Failed(failure) = refusal {
-        event_log::refused((&record.topic, record.identity), failure, &(EventLabel::of_record(record), 1));
-    }
-}
-
 /// Logs a failed sink reset.
-pub fn reset_failed(failure: &Failure) {
+pub(crate) fn reset_failed(failure: &Failure) {
     tracing::warn!(code = "sink_reset_failed", reason = failure.reason, "cannot reset the sink; retrying");
 }
 
-/// Logs the `count`th row dead-lettered on this connection. After the first hundred, only every hundredth is logged.
-pub fn dead_lettered(entry: &DeadLetter, count: u64) {
-    event_log::dead_lettered(entry, count, 0, false);
-}
-
-/// Logs the outcome of a marked dead letter.
-pub fn concluded(id: DeadLetterId, conclusion: &Conclusion) {
-    event_log::concluded(id, conclusion, EventLabel::default());
-}
-
 /// Logs that replay and drop requests cannot be read. Publishing continues.
-pub fn marks_unread(reason: &str) {
+pub(crate) fn marks_unread(reason: &str) {
     tracing::warn!(code = "dlq_requests_unreadable", reason, "cannot read DLQ replay and drop requests; retrying");
 }
 
 /// Logs that replay and drop requests can be read again.
-pub fn marks_read_again() {
+pub(crate) fn marks_read_again() {
     tracing::info!(code = "dlq_requests_readable", "DLQ replay and drop requests are readable again");
 }
 
 /// Logs that the DLQ writer's task has exited.
-pub fn dlq_gone() {
+pub(crate) fn dlq_gone() {
     tracing::error!(code = "dlq_writer_exited", "the DLQ writer exited; reconnecting");
 }
 
 /// Logs a failed DLQ store operation.
-pub fn dlq_failed(reason: &str) {
+pub(crate) fn dlq_failed(reason: &str) {
     tracing::warn!(code = "dlq_store_failed", reason, "a DLQ operation failed; its rows stay pending; retrying");
 }
 
 /// Logs the catalog's description of an outbox. A dropped table has no columns.
-pub fn described(table: &TableName, description: &Description) {
+pub(crate) fn described(table: &TableName, description: &Description) {
     tracing::debug!(
         code = "outbox_described",
         %table,
@@ -275,7 +249,7 @@ pub fn described(table: &TableName, description: &Description) {
 }
 
 /// Logs a failed catalog query for an outbox.
-pub fn undescribed(table: &TableName, reason: &str, tries: u32, wait: Duration) {
+pub(crate) fn undescribed(table: &TableName, reason: &str, tries: u32, wait: Duration) {
     let wait_ms = wait.as_millis();
     tracing::warn!(
         code = "outbox_describe_failed",
@@ -288,7 +262,7 @@ pub fn undescribed(table: &TableName, reason: &str, tries: u32, wait: Duration) 
 }
 
 /// Logs a notice from the session.
-pub fn notice(notice: &Notice) {
+pub(crate) fn notice(notice: &Notice) {
     match notice {
         Notice::Updated(table, operation) => {
             let finding = Finding::warning(

@@ -19,14 +19,14 @@ use super::status::{Phase, Snapshot, StreamSnapshot, TableWork};
 use crate::config::Settings;
 
 /// How long the event loop may go without running before it counts as stuck. An idle loop runs every second.
-pub const STUCK_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// How long the server has to answer a keepalive request, which is sent after half of the silence timeout.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// The thresholds after which a lack of progress is unhealthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// The threshold for the event loop, normally [`STUCK_AFTER`].
     pub stuck_after: Duration,
     /// The threshold for pending work.
@@ -38,7 +38,7 @@ pub struct Limits {
 impl Limits {
     /// Returns the configured thresholds.
     #[must_use]
-    pub fn of(settings: &Settings) -> Self {
+    pub(crate) fn of(settings: &Settings) -> Self {
         Self {
             stuck_after: STUCK_AFTER,
             stalled_after: settings.http().stalled_after(),
@@ -49,7 +49,7 @@ impl Limits {
 
 /// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Health {
+pub(crate) struct Health {
     /// Why the relay is not live, or `None` if it is.
     pub dead: Option<String>,
     /// Why the relay is not ready. Empty if it is ready.
@@ -61,13 +61,13 @@ pub struct Health {
 impl Health {
     /// Returns whether the process should be kept running.
     #[must_use]
-    pub fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         self.dead.is_none()
     }
 
     /// Returns whether the relay is streaming without a known problem.
     #[must_use]
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.unready.is_empty()
     }
 }
@@ -91,12 +91,6 @@ impl Evaluation {
 }
 
 /// Evaluates the health of a relay from its status.
-#[must_use]
-pub fn judge(snapshot: &Snapshot, now: Moment, limits: Limits) -> Health {
-    evaluate(snapshot, None, now, limits).to_health()
-}
-
-/// Like [`judge`], but distinguishes a backfill or a fill from a reconnect, which the snapshot cannot.
 pub(crate) fn evaluate(snapshot: &Snapshot, work: Option<TableWork>, now: Moment, limits: Limits) -> Evaluation {
     let dead = dead(snapshot, now, limits.stuck_after);
     let mut unready = Vec::from_iter(dead.clone());
@@ -182,7 +176,7 @@ fn is_held_by_route(stream: &StreamSnapshot) -> bool {
 
 /// Returns the reasons why a streaming relay is stalled. If it is stalled and rows are held, that reason comes first.
 #[must_use]
-pub fn stalls(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<String> {
+pub(crate) fn stalls(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<String> {
     stall_findings(snapshot, now, limits).iter().map(Finding::to_string).collect()
 }
 

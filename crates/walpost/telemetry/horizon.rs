@@ -16,7 +16,7 @@ const HALF: u32 = 128;
 
 /// Timed samples of the server's WAL position, starting with the first that the relay has not received.
 #[derive(Debug, Clone, Default)]
-pub struct Horizon {
+pub(crate) struct Horizon {
     seen: VecDeque<(Moment, Lsn)>,
     /// The minimum time between two samples.
     step: Duration,
@@ -24,7 +24,7 @@ pub struct Horizon {
 
 impl Horizon {
     /// Records the server's flushed position, and drops the samples that the relay has received.
-    pub fn see(&mut self, now: Moment, flushed: Lsn, received: Option<Lsn>) {
+    pub(crate) fn see(&mut self, now: Moment, flushed: Lsn, received: Option<Lsn>) {
         // A position that moves backwards belongs to a different server.
         if self.seen.back().is_some_and(|(_, last)| *last > flushed) {
             self.seen.clear();
@@ -57,7 +57,7 @@ impl Horizon {
 
     /// Returns when the server was first seen beyond `received`.
     #[must_use]
-    pub fn ahead_since(&self, received: Lsn) -> Option<Moment> {
+    pub(crate) fn ahead_since(&self, received: Lsn) -> Option<Moment> {
         self.seen.iter().find(|(_, seen)| is_ahead(*seen, received)).map(|(since, _)| *since)
     }
 }

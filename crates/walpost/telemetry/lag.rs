@@ -16,12 +16,11 @@ use std::time::Duration;
 
 use walpost_core::time::{Moment, Timestamp};
 
-pub use super::horizon::Horizon;
 use super::status::{Phase, Snapshot};
 
 /// Returns the relay's lag, or `None` while another relay holds the slot.
 #[must_use]
-pub fn behind(snapshot: &Snapshot, now: Moment, wall: Timestamp) -> Option<Duration> {
+pub(crate) fn behind(snapshot: &Snapshot, now: Moment, wall: Timestamp) -> Option<Duration> {
     if matches!(snapshot.phase, Phase::StandingBy(_)) {
         return None;
     }

@@ -22,7 +22,6 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::config::log_filter::{OURS, env_filter};
-pub use crate::config::log_filter::{VARIABLE, check};
 use crate::config::settings::{Log, LogFormat};
 
 /// Switches between the configured filter and another, and returns the filter that now applies.
@@ -33,7 +32,7 @@ static TOGGLE: OnceLock<Toggle> = OnceLock::new();
 static HAS_EVENT_KEYS: AtomicBool = AtomicBool::new(false);
 
 /// Installs the global log subscriber. Only the first call has an effect.
-pub fn start(log: &Log) {
+pub(crate) fn start(log: &Log) {
     if let Some((subscriber, toggle)) = subscriber(log, journal::Stderr::detect(), std::io::stderr().is_terminal())
         && subscriber.try_init().is_ok()
     {
@@ -110,6 +109,7 @@ mod tests {
 
     use super::*;
     use crate::config::fake::Fake;
+    use crate::config::log_filter::check;
 
     #[derive(Clone, Default)]
     struct Buffer(Arc<Mutex<Vec<u8>>>);

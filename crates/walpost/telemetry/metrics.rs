@@ -7,7 +7,7 @@ pub(super) mod latency;
 
 use std::sync::Arc;
 
-pub use catalogue::METRICS;
+pub(crate) use catalogue::METRICS;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric as Sample, MetricFamily, MetricType};
 use prometheus::{TEXT_FORMAT, TextEncoder};
 use walpost_core::diagnostics::finding::Severity;
@@ -27,7 +27,7 @@ use super::takeover::Role;
 use crate::report::Events;
 
 /// The media type of [`render`]'s text.
-pub const CONTENT_TYPE: &str = TEXT_FORMAT;
+pub(crate) const CONTENT_TYPE: &str = TEXT_FORMAT;
 
 /// Slot measurements older than this are omitted.
 pub(crate) const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
@@ -40,7 +40,7 @@ const EMPTY_FOR: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// The relay's identity and health thresholds.
 #[derive(Debug, Clone)]
-pub struct About {
+pub(crate) struct About {
     /// The relay's name.
     pub relay: Arc<str>,
     /// The replication slot's name.
@@ -53,7 +53,7 @@ pub struct About {
 
 /// The inputs from which all metrics are read.
 #[derive(Debug)]
-pub struct Facts<'a> {
+pub(crate) struct Facts<'a> {
     snapshot: &'a Snapshot,
     about: &'a About,
     now: Moment,
@@ -69,7 +69,7 @@ pub struct Facts<'a> {
 impl<'a> Facts<'a> {
     /// Collects the inputs for one request.
     #[must_use]
-    pub fn new(snapshot: &'a Snapshot, about: &'a About, now: Moment, wall: Timestamp) -> Self {
+    pub(crate) fn new(snapshot: &'a Snapshot, about: &'a About, now: Moment, wall: Timestamp) -> Self {
         let evaluation = evaluate(snapshot, None, now, about.limits);
         let health = evaluation.to_health();
         let (process, measurements) = (process::read(), Measurements::default());
@@ -105,13 +105,13 @@ impl<'a> Facts<'a> {
 
     /// Returns the result of the health check.
     #[must_use]
-    pub fn health(&self) -> &Health {
+    pub(crate) fn health(&self) -> &Health {
         &self.health
     }
 
     /// Returns the lag in seconds, or `None` while another relay holds the slot.
     #[must_use]
-    pub fn behind_seconds(&self) -> Option<f64> {
+    pub(crate) fn behind_seconds(&self) -> Option<f64> {
         // A standby that loses its connection knows nothing about the active instance's lag.
         if self.measurements.takeover.role == Role::Standby {
             return None;
@@ -127,7 +127,7 @@ impl<'a> Facts<'a> {
 
     /// Returns the latest slot and server measurements, unless they are stale.
     #[must_use]
-    pub fn usage(&self) -> Option<&Usage> {
+    pub(crate) fn usage(&self) -> Option<&Usage> {
         let (usage, at) = self.snapshot.server.usage.as_ref()?;
         (self.now.since(*at) < STALE_AFTER).then_some(usage)
     }
@@ -209,7 +209,7 @@ impl<'a> Facts<'a> {
 
 /// The type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// A value that only increases.
     Counter,
     /// A value that can increase and decrease.
@@ -218,7 +218,7 @@ pub enum Kind {
 
 /// The definition of a metric.
 #[derive(Debug)]
-pub struct Metric {
+pub(crate) struct Metric {
     /// The metric's name.
     pub name: &'static str,
     /// The metric's type.
@@ -273,7 +273,7 @@ impl Values<'_> {
 
 /// Renders all metrics in the Prometheus text format.
 #[must_use]
-pub fn render(facts: &Facts<'_>) -> String {
+pub(crate) fn render(facts: &Facts<'_>) -> String {
     let mut families: Vec<_> = METRICS.iter().filter_map(|metric| family(metric, facts)).collect();
     families.push(latency::family(&facts.measurements.publishing.latency));
     let mut text = String::new();

@@ -31,7 +31,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The server and slot to poll.
 #[derive(Debug, Clone)]
-pub struct Probe {
+pub(crate) struct Probe {
     connection: ConnectionSettings,
     slot: SlotName,
 }
@@ -39,7 +39,7 @@ pub struct Probe {
 impl Probe {
     /// Creates a probe for this server and slot.
     #[must_use]
-    pub fn new(connection: ConnectionSettings, slot: SlotName) -> Self {
+    pub(crate) fn new(connection: ConnectionSettings, slot: SlotName) -> Self {
         Self { connection, slot }
     }
 

@@ -28,7 +28,7 @@ const TRAFFIC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The event loop's handle for recording status and metrics.
 #[derive(Debug)]
-pub struct Recorder {
+pub(crate) struct Recorder {
     status: SharedStatus,
     totals: Totals,
     /// The counters of all earlier sessions.
@@ -58,7 +58,7 @@ pub struct Recorder {
 impl Recorder {
     /// Creates a recorder that writes to `status`.
     #[must_use]
-    pub fn new(status: SharedStatus) -> Self {
+    pub(crate) fn new(status: SharedStatus) -> Self {
         Self {
             status,
             totals: Totals::default(),
@@ -83,12 +83,12 @@ impl Recorder {
 
     /// Returns the shared status that the recorder writes to.
     #[must_use]
-    pub fn status(&self) -> &SharedStatus {
+    pub(crate) fn status(&self) -> &SharedStatus {
         &self.status
     }
 
     /// Records an iteration of the event loop, and updates the shared status if that is due.
-    pub fn turn(&mut self, session: &Session, now: Moment) {
+    pub(crate) fn turn(&mut self, session: &Session, now: Moment) {
         self.status.turn(now);
         self.is_copied = self.copied_at.is_none_or(|copied_at| now.since(copied_at) >= COPY_INTERVAL);
         if self.is_copied {
@@ -102,7 +102,7 @@ impl Recorder {
     }
 
     /// Counts a record that the sink acknowledged.
-    pub fn delivered(&mut self) {
+    pub(crate) fn delivered(&mut self) {
         self.totals.delivered += 1;
     }
 
@@ -112,7 +112,7 @@ impl Recorder {
     }
 
     /// Counts a failed delivery.
-    pub fn undelivered(&mut self, failure: &Failure) {
+    pub(crate) fn undelivered(&mut self, failure: &Failure) {
         *self.totals.undelivered.entry(class_label(failure.class)).or_default() += 1;
         // That failure is the cause from now on.
         self.end_sink_outage(failure.class != Class::Withdrawn);
@@ -144,7 +144,7 @@ impl Recorder {
     }
 
     /// Counts a record that the sink did not accept.
-    pub fn refused(&mut self, refusal: &Refusal) {
+    pub(crate) fn refused(&mut self, refusal: &Refusal) {
         match refusal {
             Refusal::Full => self.totals.full += 1,
             Refusal::Failed(failure) => self.undelivered(failure),
@@ -152,13 +152,13 @@ impl Recorder {
     }
 
     /// Counts a successful or failed sink reset.
-    pub fn reset(&mut self, is_done: bool) {
+    pub(crate) fn reset(&mut self, is_done: bool) {
         let count = if is_done { &mut self.totals.resets } else { &mut self.totals.failed_resets };
         *count += 1;
     }
 
     /// Records why the sink is unreachable, or `None` if it is reachable.
-    pub fn sink_unreachable(&mut self, reason: Option<&str>) {
+    pub(crate) fn sink_unreachable(&mut self, reason: Option<&str>) {
         self.is_sink_reachable = reason.is_none();
         match (&mut self.sink_outage, reason) {
             (_, None) => {}
@@ -169,17 +169,17 @@ impl Recorder {
     }
 
     /// Records the cause and start time of a failure to read DLQ replay requests, or `None` if they are readable.
-    pub fn marks_unread(&mut self, unread: Option<(Option<Arc<str>>, Moment)>) {
+    pub(crate) fn marks_unread(&mut self, unread: Option<(Option<Arc<str>>, Moment)>) {
         self.unreadable_requests = unread;
     }
 
     /// Records that a checkpoint is due.
-    pub fn checkpoint_ordered(&mut self) {
+    pub(crate) fn checkpoint_ordered(&mut self) {
         self.checkpoint_due_since.get_or_insert(self.status.clock().now());
     }
 
     /// Counts a successful or failed checkpoint write.
-    pub fn checkpoint_answered(&mut self, is_written: bool) {
+    pub(crate) fn checkpoint_answered(&mut self, is_written: bool) {
         if is_written {
             self.totals.checkpoints += 1;
             self.copied_at = None;
@@ -191,7 +191,7 @@ impl Recorder {
     }
 
     /// Records the start of a session.
-    pub fn streaming(&mut self, session: &Session) {
+    pub(crate) fn streaming(&mut self, session: &Session) {
         self.stream = None;
         self.checkpoint_due_since = None;
         self.unreadable_requests = None;
@@ -200,7 +200,7 @@ impl Recorder {
     }
 
     /// Records the end of a session, before it is known whether another will follow.
-    pub fn ended(&mut self, session: &Session) {
+    pub(crate) fn ended(&mut self, session: &Session) {
         let now = self.status.clock().now();
         self.resend(session.view().in_flight);
         self.copy(session, now);
@@ -221,7 +221,7 @@ impl Recorder {
     }
 
     /// Records that the relay will reconnect after a delay. `cause` is the metric label for `reason`.
-    pub fn reconnecting(&mut self, cause: &'static str, reason: &str) {
+    pub(crate) fn reconnecting(&mut self, cause: &'static str, reason: &str) {
         *self.totals.reconnects.entry(cause).or_default() += 1;
         self.status.lock().totals.clone_from(&self.totals);
         self.enter(Phase::Reconnecting(reason.to_owned()));
@@ -282,7 +282,7 @@ impl Recorder {
     }
 
     /// Records that another process holds the slot.
-    pub fn standing_by(&mut self, reason: &str) {
+    pub(crate) fn standing_by(&mut self, reason: &str) {
         self.set_breaker(Breaker::Closed);
         self.enter(Phase::StandingBy(reason.to_owned()));
         self.status.measurements().reconciliation = None;
@@ -303,7 +303,7 @@ impl Recorder {
     }
 
     /// Records that the relay is exiting.
-    pub fn stopping(&mut self) {
+    pub(crate) fn stopping(&mut self) {
         self.enter(Phase::Stopping);
     }
 

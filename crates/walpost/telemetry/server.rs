@@ -36,7 +36,7 @@ use super::probe::Probe;
 use super::status::{SharedStatus, Snapshot};
 use crate::config::settings::HttpToken;
 use crate::report::Route;
-pub use crate::wall_clock::wall_clock;
+pub(crate) use crate::wall_clock::wall_clock;
 
 /// The maximum number of concurrent connections. Others wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 32;
@@ -54,18 +54,10 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// Fails if the address cannot be bound.
-pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
-}
-
-/// Starts the thread that serves `status` and runs the slot probe until the process exits.
-///
-/// # Errors
-/// Fails if the thread or its runtime cannot be created.
-pub fn spawn(listener: TcpListener, status: SharedStatus, about: About, probe: Probe) -> io::Result<()> {
-    spawn_with(listener, status, about, Some(probe), Options::default())
 }
 
 /// The settings of the token and the status page.
@@ -79,8 +71,8 @@ pub(crate) struct Options {
     pub(crate) dead_letters: Option<ListingCache>,
 }
 
-/// Like [`spawn`], for a relay that may have no slot.
-pub(crate) fn spawn_with(
+/// Starts the thread that serves `status` until the process exits. It also runs the probe of a relay that has a slot.
+pub(crate) fn spawn(
     listener: TcpListener,
     status: SharedStatus,
     about: About,

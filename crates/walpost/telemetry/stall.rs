@@ -17,7 +17,7 @@ use super::status::SharedStatus;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks for stalls forever, and logs when one starts, gains a reason or ends.
-pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
+pub(crate) async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
     let mut logged = LoggedCodes::default();
     // A failed delivery is logged at once, so its end needs a line even if it was too short for a stall.
     let mut stall: Option<Stall> = None;

@@ -24,7 +24,7 @@ const BEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle to the relay's status. Clones share the same state.
 #[derive(Debug, Clone)]
-pub struct SharedStatus {
+pub(crate) struct SharedStatus {
     clock: Clock,
     shared: Arc<Shared>,
 }
@@ -66,7 +66,7 @@ pub(crate) struct PollSnapshot {
 
 /// The relay's status at one point in time.
 #[derive(Debug, Clone)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     /// When the event loop's thread last ran.
     pub beat_at: Moment,
     /// When a session's driver last ran an iteration.
@@ -99,7 +99,7 @@ pub struct Snapshot {
 
 /// The phase of a relay's life cycle.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Phase {
+pub(crate) enum Phase {
     /// The relay has not streamed yet.
     Starting,
     /// Another process holds the slot, as the message explains.
@@ -114,7 +114,7 @@ pub enum Phase {
 
 /// The status of a running session.
 #[derive(Debug, Clone)]
-pub struct StreamSnapshot {
+pub(crate) struct StreamSnapshot {
     /// The session's own view of its state.
     pub view: View,
     /// When the sink last acknowledged a record, or last had none pending.
@@ -133,7 +133,7 @@ pub struct StreamSnapshot {
 
 /// The counters since the process started.
 #[derive(Debug, Clone, Default)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// The sum of all sessions' counters.
     pub counters: Counters,
     /// Records that the sink acknowledged.
@@ -156,7 +156,7 @@ pub struct Totals {
 
 /// The measurements of the server and the slot.
 #[derive(Debug, Clone, Default)]
-pub struct ServerSnapshot {
+pub(crate) struct ServerSnapshot {
     /// The latest measurement, and when it arrived.
     pub usage: Option<(Usage, Moment)>,
     /// Why the latest query failed, if it did.
@@ -171,7 +171,7 @@ pub struct ServerSnapshot {
 
 /// The DLQ counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DlqSnapshot {
+pub(crate) struct DlqSnapshot {
     /// Dead letters that have been neither replayed nor dropped.
     pub open: u64,
     /// Keys that are parked behind a dead letter.
@@ -181,7 +181,7 @@ pub struct DlqSnapshot {
 impl SharedStatus {
     /// Creates the status of a relay that is starting now.
     #[must_use]
-    pub fn new(clock: Clock) -> Self {
+    pub(crate) fn new(clock: Clock) -> Self {
         let now = clock.now();
         let snapshot = Snapshot {
             beat_at: now,
@@ -214,13 +214,13 @@ impl SharedStatus {
 
     /// Returns the clock that all times in the status refer to.
     #[must_use]
-    pub fn clock(&self) -> Clock {
+    pub(crate) fn clock(&self) -> Clock {
         self.clock
     }
 
     /// Returns a copy of the current status.
     #[must_use]
-    pub fn read(&self) -> Snapshot {
+    pub(crate) fn read(&self) -> Snapshot {
         let mut snapshot = self.lock().clone();
         let moment = |stamp: &AtomicU64| Moment::since_origin(Duration::from_millis(stamp.load(Ordering::Relaxed)));
         snapshot.beat_at = moment(&self.shared.beat_at);
@@ -229,7 +229,7 @@ impl SharedStatus {
     }
 
     /// Records a heartbeat every second, forever. Spawn it on the event loop's thread.
-    pub async fn beat(self) {
+    pub(crate) async fn beat(self) {
         loop {
             self.shared.beat_at.store(millis(self.clock.now()), Ordering::Relaxed);
             tokio::time::sleep(BEAT_INTERVAL).await;
@@ -242,7 +242,7 @@ impl SharedStatus {
     }
 
     /// Counts outboxes that were temporarily missing from their publications.
-    pub fn publication_broke(&self, outboxes: usize) {
+    pub(crate) fn publication_broke(&self, outboxes: usize) {
         self.lock().server.publication_breaks += outboxes as u64;
     }
 
@@ -311,7 +311,7 @@ impl SharedStatus {
 impl Phase {
     /// Returns the phase's name, as used in `/readyz` and the metrics.
     #[must_use]
-    pub fn word(&self) -> &'static str {
+    pub(crate) fn word(&self) -> &'static str {
         match self {
             Self::Starting => "starting",
             Self::StandingBy(_) => "standing_by",

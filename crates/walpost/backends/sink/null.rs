@@ -9,7 +9,7 @@ use walpost_core::record::Record;
 /// Acknowledges every record immediately. Only the caller limits how many reports wait for
 /// [`next_deliveries`](Sink::next_deliveries).
 #[derive(Debug, Default)]
-pub struct Null {
+pub(crate) struct Null {
     settled: Vec<Ticket>,
 }
 

@@ -5,18 +5,23 @@ use std::time::Duration;
 
 use walpost_core::delivery::attempts::RetryLimit;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::port::Delivery;
+use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
+use walpost_core::port::{Delivery, Refusal, Sink, Ticket, TransactionalSink, Window};
+use walpost_core::position::Checkpoint;
+use walpost_core::record::Record;
 use walpost_core::util::backoff::Backoff;
 #[cfg(feature = "kafka")]
-use walpost_kafka::{Producer, Transactional};
+use walpost_kafka::Producer;
+#[cfg(feature = "kafka")]
+pub(crate) use walpost_kafka::Transactional;
 use walpost_sink::{KeyOrdered, Retries};
 
-use super::dispatch::{dispatch, in_transactions, no_transactions};
 use super::{Null, Stdout};
 use crate::backends::discards;
+use crate::config::settings::{self, Settings};
 #[cfg(feature = "kafka")]
 use crate::config::settings::{DlqStoreKind, Store};
-use crate::config::settings::{Settings, SinkSettings};
+use crate::exit::Exit;
 
 /// With the default backoff, these take about five minutes. If half of all requests fail at random, one record in a
 /// million reaches the limit.
@@ -38,7 +43,36 @@ pub(crate) enum SelectedSink {
     Destination(Box<KeyOrdered>),
 }
 
-dispatch!(pub(crate) SelectedSink, [Destination]);
+/// An uninhabited placeholder for builds without Kafka.
+#[cfg(not(feature = "kafka"))]
+#[derive(Debug)]
+pub(crate) enum Transactional {}
+
+/// Passes a call to the sink, whichever it is.
+macro_rules! each {
+    ($self:ident, $sink:ident => $call:expr) => {
+        match $self {
+            #[cfg(feature = "kafka")]
+            Self::Kafka($sink) => $call,
+            #[cfg(feature = "kafka")]
+            Self::Transactional($sink) => $call,
+            Self::Stdout($sink) => $call,
+            Self::Null($sink) => $call,
+            Self::Destination($sink) => $call,
+        }
+    };
+}
+
+/// Matches the transactional Kafka sink.
+macro_rules! in_transactions {
+    ($self:ident, $sink:ident => $call:expr, else $other:expr) => {
+        match $self {
+            #[cfg(feature = "kafka")]
+            Self::Transactional($sink) => $call,
+            _ => $other,
+        }
+    };
+}
 
 impl SelectedSink {
     /// Opens the sink of a relay.
@@ -79,14 +113,14 @@ impl SelectedSink {
 
     /// Opens the sink of a command that publishes but writes no checkpoint.
     pub(crate) fn open_without_transactions(settings: &Settings) -> Result<Self, Failure> {
-        match settings.sink_settings() {
+        match settings.sink() {
             #[cfg(feature = "kafka")]
-            SinkSettings::Kafka(kafka) => Producer::new(kafka.clone()).map(Self::Kafka),
+            settings::Sink::Kafka(kafka) => Producer::new(kafka.clone()).map(Self::Kafka),
             #[cfg(not(feature = "kafka"))]
-            SinkSettings::Kafka(never) => match *never {},
-            SinkSettings::Stdout => Stdout::of_this_process(settings.limits()).map(Self::Stdout),
-            SinkSettings::Null => Ok(Self::Null(Null::default())),
-            SinkSettings::Destination(destination) => {
+            settings::Sink::Kafka(never) => match *never {},
+            settings::Sink::Stdout => Stdout::of_this_process(settings.limits()).map(Self::Stdout),
+            settings::Sink::Null => Ok(Self::Null(Null::default())),
+            settings::Sink::Destination(destination) => {
                 let built = destination.build().map_err(|error| Failure::new(Class::Configuration, error.reason))?;
                 let mut sink = KeyOrdered::new(
                     built,
@@ -121,6 +155,114 @@ impl SelectedSink {
     pub(crate) async fn commit_backfill(&mut self, progress: Vec<u8>) -> Result<(), Failure> {
         in_transactions!(self, sink => sink.commit_backfill(progress).await, else Err(no_transactions()))
     }
+
+    /// Returns the exit code for a permanent failure of this sink.
+    pub(crate) fn exit(&self) -> Exit {
+        match self {
+            Self::Stdout(_) => Exit::OutputClosed,
+            Self::Null(_) => Exit::Unexpected,
+            _ => Exit::SinkRefused,
+        }
+    }
+
+    pub(crate) fn transactions(&self) -> Option<&Transactional> {
+        in_transactions!(self, sink => Some(sink), else None)
+    }
+
+    /// Returns whether the sink commits the checkpoint together with the records.
+    pub(crate) fn is_transactional(&self) -> bool {
+        self.transactions().is_some()
+    }
+
+    /// Initializes transactions, which fences the previous producer. Only the holder of the slot may call this.
+    ///
+    /// # Errors
+    /// Fails if the broker is unreachable or rejects the request.
+    pub(crate) async fn open_transactions(&mut self) -> Result<(), Failure> {
+        in_transactions!(self, sink => sink.open().await, else Ok(()))
+    }
+
+    /// Returns whether a newer producer has fenced this one.
+    pub(crate) fn is_fenced(&self) -> bool {
+        in_transactions!(self, sink => sink.is_fenced(), else false)
+    }
+
+    /// Commits a session's first checkpoint under the next epoch, and returns it as written.
+    ///
+    /// # Errors
+    /// Fails like [`TransactionalSink::commit`].
+    pub(crate) async fn claim(
+        &mut self,
+        stored: Option<&Checkpoint>,
+        offered: &Checkpoint,
+    ) -> Result<Checkpoint, Failure> {
+        let claimed = offered.claimed(stored);
+        self.commit(&claimed).await.map(|()| claimed)
+    }
+}
+
+#[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only the Kafka sink has transactions"))]
+impl TransactionalSink for SelectedSink {
+    async fn commit(&mut self, checkpoint: &Checkpoint) -> Result<(), Failure> {
+        in_transactions!(self, sink => sink.commit(checkpoint).await, else Err(no_transactions()))
+    }
+
+    fn needs_reopening(&self) -> bool {
+        in_transactions!(self, sink => sink.needs_reopening(), else false)
+    }
+
+    fn write_dead_letter(&mut self, entry: &DeadLetter) -> Result<bool, Refusal> {
+        in_transactions!(self, sink => sink.write_dead_letter(entry), else Err(dlq_not_supported().into()))
+    }
+
+    fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
+        in_transactions!(self, sink => sink.conclude(id, conclusion), else Err(dlq_not_supported().into()))
+    }
+}
+
+impl Sink for SelectedSink {
+    #[inline]
+    fn publish(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
+        each!(self, sink => sink.publish(ticket, record))
+    }
+
+    async fn next_deliveries(&mut self, into: &mut Vec<Delivery>) {
+        each!(self, sink => sink.next_deliveries(into).await);
+    }
+
+    fn window(&self) -> Window {
+        each!(self, sink => sink.window())
+    }
+
+    fn hurry(&mut self) {
+        each!(self, sink => sink.hurry());
+    }
+
+    fn begin_drain(&mut self) {
+        each!(self, sink => sink.begin_drain());
+    }
+
+    fn fatal_error(&self) -> Option<Failure> {
+        each!(self, sink => sink.fatal_error())
+    }
+
+    fn outage(&self) -> Option<&str> {
+        each!(self, sink => sink.outage())
+    }
+
+    async fn reset(&mut self) -> Result<(), Failure> {
+        each!(self, sink => sink.reset().await)
+    }
+}
+
+fn no_transactions() -> Failure {
+    let reason = "[config_conflict] this sink cannot store a checkpoint; choose another checkpoint.store";
+    Failure::new(Class::Configuration, reason)
+}
+
+fn dlq_not_supported() -> Failure {
+    let reason = "[dlq_not_supported] this sink cannot store dead letters; choose another dead_letter.store";
+    Failure::new(Class::Configuration, reason)
 }
 
 fn retries(settings: &Settings) -> Retries {

@@ -29,7 +29,7 @@ const BLOCKED_PAUSE: Duration = Duration::from_millis(5);
 
 /// A sink that writes JSON lines from a dedicated thread.
 #[derive(Debug)]
-pub struct Stdout {
+pub(crate) struct Stdout {
     shared: Arc<Shared>,
     max_records: usize,
     max_bytes: usize,
@@ -40,7 +40,7 @@ impl Stdout {
     ///
     /// # Errors
     /// Fails if standard output is not open or the thread cannot be started.
-    pub fn of_this_process(limits: Limits) -> Result<Self, Failure> {
+    pub(crate) fn of_this_process(limits: Limits) -> Result<Self, Failure> {
         // `io::stdout()` is line-buffered and reports success when the descriptor is closed, so use a duplicate.
         let output = io::stdout().as_fd().try_clone_to_owned().map(File::from);
         output
@@ -53,7 +53,11 @@ impl Stdout {
     ///
     /// # Errors
     /// Fails if the thread cannot be started.
-    pub fn into_writer(output: impl Write + Send + 'static, max_records: usize, max_bytes: usize) -> io::Result<Self> {
+    pub(crate) fn into_writer(
+        output: impl Write + Send + 'static,
+        max_records: usize,
+        max_bytes: usize,
+    ) -> io::Result<Self> {
         let shared = Arc::<Shared>::default();
         let for_thread = Arc::clone(&shared);
         std::thread::Builder::new().name("stdout".to_owned()).spawn(move || run_writer(output, &for_thread))?;
@@ -62,7 +66,7 @@ impl Stdout {
 
     /// Waits at most `timeout` for every accepted record to be written or to fail, and closes the sink. Returns the
     /// remaining delivery reports.
-    pub async fn close(mut self, timeout: Duration) -> Vec<Delivery> {
+    pub(crate) async fn close(mut self, timeout: Duration) -> Vec<Delivery> {
         let deadline = tokio::time::Instant::now() + timeout;
         let mut deliveries = Vec::new();
         while self.has_unsettled() {

@@ -46,7 +46,7 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// The location of Kafka Connect's offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Offsets {
+pub(crate) enum Offsets {
     /// The file of a standalone worker or of Debezium Server.
     File(PathBuf),
     /// The offsets topic of distributed workers.

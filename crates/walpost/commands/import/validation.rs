@@ -31,7 +31,7 @@ pub(super) fn with_errors_marked(mut imported: Imported) -> Imported {
 
 /// Returns the errors that do not depend on the machine that will run the relay.
 fn errors(toml: &str) -> Vec<KeyFinding> {
-    let mut errors = config::parse_any(toml, false, &Placeholders { toml }).err().unwrap_or_default();
+    let mut errors = config::parse(toml, false, &Placeholders { toml }).err().unwrap_or_default();
     // A rejected placeholder can also cause errors about the other options of its section.
     let placeholder_errors = errors.iter().filter(|error| is_about_placeholder(error, toml));
     let uncertain: Vec<String> = placeholder_errors.map(|error| section_of(error).to_owned()).collect();
@@ -119,7 +119,7 @@ mod tests {
         ] {
             let toml = import(extra);
             assert!(!toml.contains("DECIDE"), "{toml}");
-            config::parse_any(&toml, false, &environment).unwrap();
+            config::parse(&toml, false, &environment).unwrap();
         }
     }
 

@@ -34,7 +34,7 @@ section! {
 
 choice! {
     /// The format of log lines.
-    pub enum LogFormat ("`\"text\"` or `\"json\"`") {
+    pub(crate) enum LogFormat ("`\"text\"` or `\"json\"`") {
         /// Human-readable text.
         Text = "text",
         /// One JSON object per line, for log collectors.

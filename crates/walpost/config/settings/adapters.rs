@@ -9,7 +9,7 @@ use walpost_core::util::options::OptionError;
 #[cfg(feature = "kafka")]
 use walpost_kafka::Limits;
 #[cfg(feature = "kafka")]
-pub use walpost_kafka::Settings as KafkaSettings;
+pub(crate) use walpost_kafka::Settings as KafkaSettings;
 use walpost_postgres::ConnectionSettings;
 
 use super::router_checks;
@@ -18,7 +18,7 @@ use walpost_import::options;
 /// An uninhabited placeholder for builds without Kafka.
 #[cfg(not(feature = "kafka"))]
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum KafkaSettings {}
+pub(crate) enum KafkaSettings {}
 
 /// The result of a validation: the settings and their warnings, or all errors.
 pub(super) type Validation<T> = Result<(T, Vec<Issue>), Vec<Issue>>;

@@ -57,9 +57,8 @@ pub(in crate::config) fn from_file(
     let limits = conversion.limits(&file.limits);
     let guard = conversion.guard(file);
     conversion.on_slot_lost(file);
-    let sink = conversion.sink(file);
-    let mut destination = conversion.destination(file);
-    if let (Some(Some(destination)), Some(outboxes)) = (&mut destination, &outboxes) {
+    let mut sink = conversion.sink(file);
+    if let (Some(Sink::Destination(destination)), Some(outboxes)) = (&mut sink, &outboxes) {
         conversion.name_headers(file, outboxes, destination);
     }
     let retention = conversion.retention(file, keys.archive);
@@ -70,7 +69,7 @@ pub(in crate::config) fn from_file(
     let retry_limits = conversion.retry_limits(file);
     let reconcile = conversion.reconcile(file);
     let mut poll = conversion.poll(file, limits.zip(retry).zip(dead_letter.as_ref()).map(|((a, b), c)| (a, b, c)));
-    if let (Some(poll), Some(Some(destination))) = (&mut poll, &destination) {
+    if let (Some(poll), Some(Sink::Destination(destination))) = (&mut poll, &sink) {
         poll::extend_claims(poll, destination);
     }
     let is_polling = file.source.mode.value == raw::poll::Mode::Poll;
@@ -87,7 +86,6 @@ pub(in crate::config) fn from_file(
         poll: poll?,
         checkpoint: checkpoint?,
         sink: sink?,
-        destination: destination?,
         omitted: omitted.clone(),
         dead_letter: dead_letter?,
         retention: retention?,
@@ -139,6 +137,7 @@ impl Conversion<'_> {
 
     fn sink(&mut self, file: &raw::File) -> Option<Sink> {
         let sink = &file.sink;
+        let destination = self.destination(file);
         match sink.r#type.value {
             // The invalid or misspelled key has already been reported.
             None if self.findings.has_error_for(&sink.r#type.key) || self.findings.has_error_for("sink") => None,
@@ -163,8 +162,8 @@ impl Conversion<'_> {
                 None
             }
             Some(SinkType::Stdout) => Some(Sink::Stdout),
-            // The released enum cannot grow. `Settings::destination` takes precedence over this placeholder.
-            Some(SinkType::Null | SinkType::Other(_)) => Some(Sink::Null),
+            Some(SinkType::Null) => Some(Sink::Null),
+            Some(SinkType::Other(_)) => destination.map(Sink::Destination),
         }
     }
 

@@ -14,6 +14,7 @@ use super::rotation::{can_reread, has_rereadable_files};
 use super::{KafkaSettings, Settings, Sink};
 use crate::config::environment::Process;
 use crate::config::interpolate;
+use crate::destinations::SinkType;
 
 /// The validated values of `[sink.TYPE]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,53 +27,41 @@ pub(crate) struct Destination {
     pub(super) templates: Values,
 }
 
-/// The settings of any `sink.type`. The released [`Sink`] cannot gain a variant for the other destinations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SinkSettings<'a> {
-    Kafka(&'a KafkaSettings),
-    Stdout,
-    Null,
-    Destination(&'a Destination),
-}
-
 impl Settings {
     /// Returns how long the sink waits for an answer.
     pub(crate) fn sink_timeout(&self) -> Duration {
-        match self.sink_settings() {
-            SinkSettings::Destination(destination) => Duration::from_millis(destination.values.number("timeout_ms")),
+        match self.sink() {
+            Sink::Destination(destination) => Duration::from_millis(destination.values.number("timeout_ms")),
             #[cfg(feature = "kafka")]
-            SinkSettings::Kafka(kafka) => walpost_kafka::check::request_timeout(kafka),
+            Sink::Kafka(kafka) => walpost_kafka::check::request_timeout(kafka),
             _ => Duration::ZERO,
-        }
-    }
-
-    pub(crate) fn sink_settings(&self) -> SinkSettings<'_> {
-        match (&self.destination, &self.sink) {
-            (Some(destination), _) => SinkSettings::Destination(destination),
-            (None, Sink::Kafka(kafka)) => SinkSettings::Kafka(kafka),
-            (None, Sink::Stdout) => SinkSettings::Stdout,
-            (None, Sink::Null) => SinkSettings::Null,
         }
     }
 
     /// Returns the producer's settings, if the sink is Kafka.
     pub(crate) fn kafka(&self) -> Option<&KafkaSettings> {
-        if let SinkSettings::Kafka(kafka) = self.sink_settings() { Some(kafka) } else { None }
+        if let Sink::Kafka(kafka) = self.sink() { Some(kafka) } else { None }
     }
 
     /// Returns whether records go to standard output, so that a command must print its own lines elsewhere.
     pub(crate) fn prints_records(&self) -> bool {
-        self.sink_settings() == SinkSettings::Stdout
+        self.sink == Sink::Stdout
     }
 
-    /// Returns the destination, unless the sink is one of [`Sink`].
+    /// Returns the sink, if it has its own `[sink.TYPE]` section.
     pub(crate) fn destination(&self) -> Option<&Destination> {
-        self.destination.as_ref()
+        if let Sink::Destination(destination) = &self.sink { Some(destination) } else { None }
     }
 
     /// Returns the value of `sink.type`.
     pub(crate) fn sink_type(&self) -> &'static str {
-        self.destination().map_or(self.sink.word(), |destination| destination.kind.name)
+        let sink_type = match &self.sink {
+            Sink::Kafka(_) => SinkType::Kafka,
+            Sink::Stdout => SinkType::Stdout,
+            Sink::Null => SinkType::Null,
+            Sink::Destination(destination) => SinkType::Other(destination.kind),
+        };
+        sink_type.word()
     }
 
     /// Returns whether the address of the sink is known. It may be in a secret that this command cannot read.
@@ -93,26 +82,36 @@ impl Settings {
 
     /// Describes the sink for people, such as `Kafka at 127.0.0.1:9092`.
     pub(crate) fn sink_in_words(&self) -> String {
-        let (name, address) = match self.sink_settings() {
-            SinkSettings::Destination(destination) => (destination.kind.display_name, destination.address.as_str()),
-            #[cfg(feature = "kafka")]
-            SinkSettings::Kafka(kafka) => ("Kafka", kafka.servers()),
-            #[cfg(not(feature = "kafka"))]
-            SinkSettings::Kafka(never) => match *never {},
-            SinkSettings::Stdout => ("standard output", ""),
-            SinkSettings::Null => ("the null sink, which discards them", ""),
+        let name = match &self.sink {
+            Sink::Kafka(_) => "Kafka",
+            Sink::Stdout => "standard output",
+            Sink::Null => "the null sink, which discards them",
+            Sink::Destination(destination) => destination.kind.display_name,
         };
-        if address.is_empty() || !self.knows_sink_address() { name.to_owned() } else { format!("{name} at {address}") }
+        match self.sink_address() {
+            Some(address) if !address.is_empty() => format!("{name} at {address}"),
+            _ => name.to_owned(),
+        }
     }
 
     /// Describes the sink for messages, such as `kafka 127.0.0.1:9092`.
     pub(crate) fn sink_place(&self) -> String {
-        if !self.knows_sink_address() {
-            return self.sink_type().to_owned();
+        let sink_type = self.sink_type();
+        match self.sink_address() {
+            Some(address) => format!("{sink_type} {address}"),
+            None => sink_type.to_owned(),
         }
-        match self.destination() {
-            Some(Destination { kind, address, .. }) => format!("{} {address}", kind.name),
-            None => self.sink.place(),
+    }
+
+    fn sink_address(&self) -> Option<&str> {
+        if !self.knows_sink_address() {
+            return None;
+        }
+        match &self.sink {
+            #[cfg(feature = "kafka")]
+            Sink::Kafka(kafka) => Some(kafka.servers()),
+            Sink::Destination(destination) => Some(&destination.address),
+            _ => None,
         }
     }
 }

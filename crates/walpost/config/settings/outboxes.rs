@@ -100,13 +100,13 @@ impl Eq for OutboxList {}
 impl Settings {
     /// Returns the outboxes that name one table, in file order. No table appears twice.
     #[must_use]
-    pub fn outboxes(&self) -> &Outboxes {
+    pub(crate) fn outboxes(&self) -> &Outboxes {
         &self.outboxes.tables
     }
 
     /// Returns all outboxes, including table patterns and message prefixes. There is at least one.
     #[must_use]
-    pub fn all_outboxes(&self) -> &Outboxes {
+    pub(crate) fn all_outboxes(&self) -> &Outboxes {
         &self.outboxes.all
     }
 

@@ -22,7 +22,7 @@ impl Settings {
 
     /// Returns the settings that the core session needs.
     #[must_use]
-    pub fn session(&self) -> session::Settings {
+    pub(crate) fn session(&self) -> session::Settings {
         let silence_timeout = self.source.wal_sender_timeout;
         session::Settings {
             max_records: self.limits.in_flight_records,
@@ -46,7 +46,7 @@ impl Settings {
             dlq_policy: self.dead_letter.policy.clone(),
             rate_limit: self.limits().rate(),
             retry_limits: self.retry_limits,
-            isolates_keys: self.destination.is_some(),
+            isolates_keys: self.destination().is_some(),
             follows_renames: true,
             ..session::Settings::default()
         }

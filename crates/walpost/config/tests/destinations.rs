@@ -1,20 +1,14 @@
 //! The sections of the destinations other than Kafka.
 
 use super::*;
-use crate::backends::sink::AnySink;
 
 fn webhook(lines: &str) -> String {
     with("", &format!("[sink]\ntype = 'webhook'\n[sink.webhook]\nurl = 'https://example.com/hidden'\n{lines}"))
 }
 
 #[test]
-fn released_items_never_take_a_destination_for_the_null_sink() {
-    let text = webhook("");
-    let env = Fake::default().with_file("/walpost.toml", &text);
-    assert!(parse(&text, false, &env).unwrap_err()[0].reason.contains("Rust API"));
-    assert!(matches!(load(Path::new("/walpost.toml"), &env), Err(Error::Faulty { .. })));
-    let settings = parse_fake(&text).unwrap().settings;
-    assert!(AnySink::open(&settings).is_err());
+fn the_path_of_a_webhook_is_not_shown() {
+    let settings = parse_fake(&webhook("")).unwrap().settings;
     assert_eq!(settings.sink_place(), "webhook https://example.com");
     assert!(!format!("{settings:?}").contains("/hidden"));
 }
@@ -50,6 +44,6 @@ fn claim_outlasts_a_request() {
 
 #[test]
 fn literal_secret_in_a_public_file_gives_a_warning() {
-    let warnings = parse_any(&webhook("token = 'x'"), true, &Fake::default()).unwrap().warnings;
+    let warnings = parse(&webhook("token = 'x'"), true, &Fake::default()).unwrap().warnings;
     assert!(matches!(&warnings[..], [warning] if warning.key == "sink.webhook.token"), "{warnings:?}");
 }

@@ -307,11 +307,11 @@ fn random_input_does_not_panic() {
 
 #[test]
 fn load_errors_name_the_file() {
-    let error = load(Path::new("/none.toml"), &Fake::default()).unwrap_err();
+    let error = load(Purpose::Relay, Path::new("/none.toml"), &Fake::default()).unwrap_err();
     assert!(matches!(error, Error::Unreadable { .. }));
     assert!(error.to_string().contains("/none.toml"), "{error}");
     let env = Fake::default().with_file("/x.toml", "[source]\nslto = 1\n");
-    let error = load(Path::new("/x.toml"), &env).unwrap_err().to_string();
+    let error = load(Purpose::Relay, Path::new("/x.toml"), &env).unwrap_err().to_string();
     let lines: Vec<_> = error.lines().collect();
     assert!(lines[0].starts_with("/x.toml:1:1: source.url: "), "{error}");
     assert!(lines[1].starts_with("/x.toml:2:1: source.slto: "), "{error}");

@@ -119,13 +119,13 @@ fn every_key_changes_the_settings() {
     for section in raw::manual() {
         for key in &section.keys {
             if key.name.starts_with("aws_") && walpost_aws::rds::signer().is_none() {
-                let errors = parse_any(&sample(&section, key, key.samples[0]), false, &env).err();
+                let errors = parse(&sample(&section, key, key.samples[0]), false, &env).err();
                 assert!(format!("{errors:?}").contains("--features rds-iam"), "{errors:?}");
                 continue;
             }
             let [one, other] = key.samples.map(|value| {
                 let text = sample(&section, key, value);
-                parse_any(&text, false, &env).unwrap_or_else(|errors| panic!("{text}: {errors:?}")).settings
+                parse(&text, false, &env).unwrap_or_else(|errors| panic!("{text}: {errors:?}")).settings
             });
             assert_ne!(one, other, "{} {} changes nothing", section.header, key.name);
         }

@@ -41,9 +41,9 @@ fn variables_give_the_same_settings_as_a_file() {
         ("WALPOST_SINK__KAFKA__BOOTSTRAP_SERVERS", "k:9092"),
         ("WALPOST_PORT", "tcp://10.0.0.1:9464"),
     ]);
-    let loaded = load(Path::new("walpost.toml"), &env).unwrap();
+    let loaded = load(Purpose::Relay, Path::new("walpost.toml"), &env).unwrap();
     assert_eq!((loaded.settings, loaded.warnings), (parse_fake(file).unwrap().settings, Vec::new()));
-    assert!(matches!(load(Path::new("mistyped.toml"), &env), Err(Error::Unreadable { .. })));
+    assert!(matches!(load(Purpose::Relay, Path::new("mistyped.toml"), &env), Err(Error::Unreadable { .. })));
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn show_prints_each_origin_and_no_secret() {
                 topic = '${STAGE}.{route|lower}'\n[outbox.body]\nrev = 1\n[sink]\ntype = 'stdout'\n";
     let env =
         Fake::default().with_variable("STAGE", "test").with_variable("WALPOST_HTTP__TOKEN", "s3cret-s3cret-s3cret");
-    let shown = show::of_text(text, &parse_any(text, false, &env).unwrap().settings, &env);
+    let shown = show::of_text(text, &parse(text, false, &env).unwrap().settings, &env);
     let lines = Vec::from_iter(shown.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")));
     for expected in [
         r#"name = "walpost" # default"#,

@@ -74,7 +74,7 @@ fn environment() -> Fake {
 }
 
 fn errors(toml: &str) -> Vec<KeyFinding> {
-    config::parse_any(toml, false, &environment()).err().unwrap_or_default()
+    config::parse(toml, false, &environment()).err().unwrap_or_default()
 }
 
 /// Asserts that the file is valid without its undecided lines, and that those lines make it invalid.
@@ -193,7 +193,7 @@ fn tracing_options_set_the_trace_column() {
         ("", None),
     ] {
         let imported = import_json(&format!(r#", "topic.prefix": "shop"{options}"#));
-        let loaded = crate::config::parse_any(&imported.toml, false, &environment()).unwrap();
+        let loaded = crate::config::parse(&imported.toml, false, &environment()).unwrap();
         let router = &loaded.settings.outboxes().first().unwrap().router;
         assert_eq!(router.mapping().trace_column.as_deref(), column);
     }

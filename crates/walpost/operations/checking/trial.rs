@@ -325,7 +325,7 @@ impl TableTrial<'_> {
         super::sink_check::validate(self.settings, &record)?;
         let parts = [&record.key, &record.value];
         let bytes: usize = parts.into_iter().flatten().map(bytes::Bytes::len).sum();
-        match rows::size_limit(self.settings.sink_settings()).filter(|limit| bytes > *limit) {
+        match rows::size_limit(self.settings.sink()).filter(|limit| bytes > *limit) {
             None => Ok(record),
             Some(limit) => {
                 let reason = format!(

@@ -19,7 +19,8 @@ use super::profile::{Profile, digest};
 use super::publisher::source;
 use super::{partitions, switch};
 use crate::config::Settings;
-use crate::config::settings::{Backfill, Sink};
+use crate::config::settings::Backfill;
+use crate::destinations::SinkType;
 use crate::operations::recovering::{backfill, continuity};
 use crate::operations::rows::coverage;
 
@@ -203,7 +204,7 @@ pub(super) fn has_left_kafka(settings: &Settings, previous: Option<&Destination>
 }
 
 fn is_local(destination: &Destination) -> bool {
-    [Sink::Stdout.word(), Sink::Null.word()].contains(&destination.sink.as_str())
+    [SinkType::Stdout.word(), SinkType::Null.word()].contains(&destination.sink.as_str())
 }
 
 /// Returns whether an instance is publishing to this local sink.

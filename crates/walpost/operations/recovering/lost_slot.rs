@@ -39,7 +39,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The settings of `walpost repair --fill`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fill {
+pub(crate) struct Fill {
     /// How long before the checkpoint's commit time the fill starts.
     pub margin: Duration,
     /// `--since`: the fill includes the rows from this time on. It starts earlier if the gap does.

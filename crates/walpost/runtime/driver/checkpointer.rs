@@ -11,7 +11,7 @@ use walpost_core::position::{Checkpoint, Epoch, Progress, SettledRows};
 
 /// A handle to the task that writes checkpoints.
 #[derive(Debug)]
-pub struct Checkpointer {
+pub(crate) struct Checkpointer {
     requests: mpsc::Sender<Checkpoint>,
     responses: mpsc::Receiver<Result<(), StoreFailure>>,
     /// The fields that are the same in every checkpoint of a session.
@@ -52,7 +52,7 @@ impl Checkpointer {
     /// Starts the task for a store that this relay has claimed. `template` is the checkpoint as it was claimed.
     ///
     /// Must be called within a `LocalSet`. The task ends when the checkpointer is dropped.
-    pub fn start<C: Checkpoints + 'static>(
+    pub(crate) fn start<C: Checkpoints + 'static>(
         mut store: C,
         template: Checkpoint,
         is_final: fn(&C::Error) -> bool,
@@ -74,7 +74,7 @@ impl Checkpointer {
     }
 
     /// Returns a checkpointer that builds checkpoints from `template` for a sink that commits them itself.
-    pub fn of_sink(template: Checkpoint) -> Self {
+    pub(crate) fn of_sink(template: Checkpoint) -> Self {
         Self::start(CommittedBySink, template, |never| match *never {})
     }
 

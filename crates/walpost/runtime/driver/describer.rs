@@ -30,7 +30,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_secs(5);
 
 /// A handle to the task that reads table descriptions.
 #[derive(Debug)]
-pub struct Describer {
+pub(crate) struct Describer {
     requests: mpsc::Sender<Request>,
     responses: mpsc::Receiver<Result<Response, DescribeError>>,
     /// Whether the task's exit has been reported.
@@ -38,7 +38,7 @@ pub struct Describer {
 }
 
 #[derive(Debug)]
-enum Request {
+pub(super) enum Request {
     Description {
         relation: u32,
         /// The table's name, used only in log messages.
@@ -84,7 +84,7 @@ pub(super) enum DescribeError {
 
 /// The retry policy for catalog queries.
 #[derive(Debug)]
-pub struct DescribeTimeouts<E> {
+pub(crate) struct DescribeTimeouts<E> {
     /// The delays between attempts.
     pub backoff: Backoff,
     /// How long the server may stay silent before the describer gives up.
@@ -94,15 +94,10 @@ pub struct DescribeTimeouts<E> {
 }
 
 impl Describer {
-    /// Starts the task for this catalog.
+    /// Starts the task for this catalog. `next_request` waits for a request, and can use the catalog meanwhile.
     ///
     /// Must be called within a `LocalSet`. Dropping the describer cancels the task, even during a query.
-    pub fn start<D: Describe + 'static>(catalog: D, timeouts: DescribeTimeouts<D::Error>) -> Self {
-        Self::start_with(catalog, timeouts, async |_, incoming| incoming.recv().await)
-    }
-
-    /// Like [`start`](Self::start). `next_request` waits for a request, and can use the catalog meanwhile.
-    fn start_with<D: Describe + 'static>(
+    pub(super) fn start<D: Describe + 'static>(
         mut catalog: D,
         mut timeouts: DescribeTimeouts<D::Error>,
         next_request: impl AsyncFn(&mut D, &mut mpsc::Receiver<Request>) -> Option<Request> + 'static,
@@ -206,14 +201,14 @@ impl Describer {
 ///
 /// Must be called within a `LocalSet`.
 #[must_use]
-pub fn describer_for(settings: &Settings, endpoint: &Endpoint, seed: u64) -> Describer {
+pub(crate) fn describer_for(settings: &Settings, endpoint: &Endpoint, seed: u64) -> Describer {
     let source = settings.source();
     let retry = settings.retry();
     let catalog = CatalogReader::new(source.connection().clone(), endpoint.clone());
     let backoff = Backoff::new(retry.initial(), retry.max(), seed);
     let is_silence = |error: &PostgresError| !matches!(error, PostgresError::Server { .. });
     let timeouts = DescribeTimeouts { backoff, silence: source.wal_sender_timeout(), is_silence };
-    Describer::start_with(catalog, timeouts, stay_connected_until_request)
+    Describer::start(catalog, timeouts, stay_connected_until_request)
 }
 
 /// Keeps the catalog's session open, so that an event needs no new login. A server refuses logins during a smart

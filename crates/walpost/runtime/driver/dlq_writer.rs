@@ -38,7 +38,7 @@ const BATCH: usize = 500;
 
 /// A handle to the task that owns the DLQ store.
 #[derive(Debug)]
-pub struct DlqWriter {
+pub(crate) struct DlqWriter {
     calls: mpsc::Sender<Call>,
     responses: mpsc::Receiver<Result<Response, Failed>>,
     /// Requests that have not been passed to the task yet.
@@ -116,7 +116,7 @@ impl DlqWriter {
     /// a key do not wait for its dead letters.
     ///
     /// Must be called within a `LocalSet`. When the writer is dropped, the task finishes its current call and ends.
-    pub fn start<L: DeadLetters + 'static>(
+    pub(crate) fn start<L: DeadLetters + 'static>(
         store: L,
         is_overtaking: bool,
         describe: impl Fn(&L::Error) -> String + 'static,

@@ -27,6 +27,7 @@ use walpost_core::time::Timestamp;
 use walpost_core::util::backoff::Backoff;
 use walpost_core::wal::session::{Settings, Start, TransactionLimits};
 
+use super::describer::DescribeTimeouts;
 use super::*;
 use crate::telemetry::status::SharedStatus;
 
@@ -175,7 +176,8 @@ fn patient_describer(catalog: FakeCatalog) -> Describer {
 /// Returns a describer that retries after `wait`, and gives up once the server has been silent for `silence`.
 fn retrying_describer(catalog: FakeCatalog, wait: Duration, silence: Duration) -> Describer {
     let is_silence = |CatalogError { is_silent }: &CatalogError| *is_silent;
-    Describer::start(catalog, DescribeTimeouts { backoff: Backoff::new(wait, wait, 0), silence, is_silence })
+    let timeouts = DescribeTimeouts { backoff: Backoff::new(wait, wait, 0), silence, is_silence };
+    Describer::start(catalog, timeouts, async |_, incoming| incoming.recv().await)
 }
 
 fn frame(message: &Message<'_>) -> Frame {

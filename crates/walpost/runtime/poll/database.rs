@@ -59,7 +59,7 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn start(settings: &Settings, table: PolledTable, membership: Membership) -> Self {
-        let topics = Topics::new(settings.sink_settings());
+        let topics = Topics::new(settings.sink());
         let shared =
             Rc::new(Shared { settings: settings.clone(), table, membership, topics, held: RefCell::default() });
         let (sender, responses) = unbounded_channel();

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use walpost_core::poll::{Poller, Rows};
 use walpost_core::time::Moment;
 
-use crate::config::settings::SinkSettings;
+use crate::config::settings::Sink;
 
 /// The time between two lookups of a refused topic.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -47,11 +47,11 @@ pub(super) struct Topics {
 
 impl Topics {
     #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only Kafka has topics"))]
-    pub(super) fn new(sink: SinkSettings<'_>) -> Self {
+    pub(super) fn new(sink: &Sink) -> Self {
         Self {
             #[cfg(feature = "kafka")]
             lookup: match sink {
-                SinkSettings::Kafka(kafka) => walpost_kafka::check::TopicLookup::new(kafka),
+                Sink::Kafka(kafka) => walpost_kafka::check::TopicLookup::new(kafka),
                 _ => None,
             },
             states: RefCell::default(),

@@ -61,7 +61,7 @@ impl Checker<'_> {
                 PlanNotice::Late { table, entry, has_gap } if is_first_start => {
                     let member = LateMember { table: table.clone(), is_added: *entry == LateEntry::Joined };
                     let with_gap = if *has_gap { std::slice::from_ref(table) } else { &[] };
-                    events::late_members_with(&[member], self.settings.outboxes(), with_gap);
+                    events::late_members(&[member], self.settings.outboxes(), with_gap);
                 }
                 _ => {}
             }

@@ -232,7 +232,7 @@ fn reports_state_and_reasons_for_each_condition() {
     for (name, change, is_live, state, patterns) in CASES {
         let mut snapshot = healthy();
         change(&mut snapshot);
-        let health = judge(&snapshot, at(100), LIMITS);
+        let health = evaluate(&snapshot, None, at(100), LIMITS).to_health();
         assert_eq!((health.is_live(), health.state), (*is_live, *state), "{name}: {health:?}");
         assert_eq!(health.unready.len(), patterns.len(), "{name}: {health:?}");
         for (reason, pattern) in health.unready.iter().zip(*patterns) {
@@ -273,7 +273,7 @@ fn lag_is_zero_when_idle_and_grows_when_stuck() {
 
 #[test]
 fn horizon_drops_received_positions_and_stays_bounded() {
-    let mut horizon = crate::telemetry::lag::Horizon::default();
+    let mut horizon = crate::telemetry::horizon::Horizon::default();
     for second in 0..10_000 {
         horizon.see(at(second), Lsn::new(1000 * second), Some(Lsn::new(5000)));
     }

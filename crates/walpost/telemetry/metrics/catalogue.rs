@@ -43,7 +43,7 @@ const FAILURE_CLASSES: [Class; 5] = [Class::Row, Class::Route, Class::Sink, Clas
 macro_rules! metrics {
     ($( $(#[doc = $help:literal])+ $kind:ident $name:literal [$($label:literal),*] = $read:expr; )+) => {
         /// All metrics.
-        pub const METRICS: &[Metric] = &[$( Metric {
+        pub(crate) const METRICS: &[Metric] = &[$( Metric {
             name: $name,
             kind: Kind::$kind,
             labels: &[$($label),*],

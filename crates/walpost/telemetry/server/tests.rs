@@ -29,7 +29,8 @@ fn start_server(status: &SharedStatus) -> SocketAddr {
     let address = listener.local_addr().unwrap();
     let database = Box::leak(Box::new(TcpListener::bind("127.0.0.1:0").unwrap()));
     let silent = ConnectionSettings::new(Endpoint::new("127.0.0.1", database.local_addr().unwrap().port()), "u", "d");
-    spawn(listener, status.clone(), about(), Probe::new(silent, SlotName::new("walpost").unwrap())).unwrap();
+    let probe = Probe::new(silent, SlotName::new("walpost").unwrap());
+    spawn(listener, status.clone(), about(), Some(probe), Options::default()).unwrap();
     address
 }
 
@@ -40,7 +41,7 @@ fn start_failing_server(options: Options) -> SocketAddr {
     status.lock().dlq = Some(DlqSnapshot { open: 3, parked_keys: 1 });
     let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();
-    spawn_with(listener, status, about(), None, options).unwrap();
+    spawn(listener, status, about(), None, options).unwrap();
     address
 }
 

@@ -6,6 +6,7 @@ use super::super::{Checkpoint, Idle, Sink, Store, TransactionLimits, adapters};
 use super::{Conversion, MAX_MILLIS};
 use crate::config::field::Field;
 use crate::config::raw::{self, StoreKind};
+use crate::destinations::SinkType;
 
 impl Conversion<'_> {
     pub(super) fn checkpoint(
@@ -95,8 +96,9 @@ impl Conversion<'_> {
                 let section = Field { value: (), key: raw_sink.kafka.key.clone(), place };
                 self.record(validation, &section, &raw_sink.kafka.value.0).map(|()| Store::Kafka(kafka.clone()))
             }
-            Some(Sink::Stdout | Sink::Null) => {
-                let word = raw_sink.r#type.value?.word();
+            _ => {
+                // A missing type and an invalid Kafka sink have already been reported.
+                let word = raw_sink.r#type.value.filter(|sink| *sink != SinkType::Kafka)?.word();
                 let reason = format!(
                     "[config_conflict] the \"kafka\" store requires the \"kafka\" sink, but the sink is {word:?}; \
                      set type = \"kafka\" under [sink], or choose another store"
@@ -104,7 +106,6 @@ impl Conversion<'_> {
                 self.error(&checkpoint.store, reason);
                 None
             }
-            None => None,
         }
     }
 

@@ -10,6 +10,7 @@ use super::Conversion;
 use crate::config::field::Field;
 use crate::config::raw::{self, DlqStoreChoice, StoreKind};
 use crate::config::value::{Millis, Size};
+use crate::destinations::SinkType;
 
 /// The upper bound for `keep_ended_days`: ten years.
 const MAX_DAYS: u64 = 3653;
@@ -104,8 +105,9 @@ impl Conversion<'_> {
         match (store_choice(file), sink) {
             (DlqStoreChoice::Postgres, _) => Some(DlqStoreKind::Postgres),
             (DlqStoreChoice::Kafka, Some(Sink::Kafka(kafka))) => Some(kafka).cloned().map(DlqStoreKind::Kafka),
-            (DlqStoreChoice::Kafka, Some(Sink::Stdout | Sink::Null)) if is_set => {
-                let word = file.sink.r#type.value?.word();
+            (DlqStoreChoice::Kafka, _) if is_set => {
+                // A missing type and an invalid Kafka sink have already been reported.
+                let word = file.sink.r#type.value.filter(|sink| *sink != SinkType::Kafka)?.word();
                 let reason = format!(
                     "[config_conflict] the \"kafka\" store requires the \"kafka\" sink, but the sink is {word:?}; \
                      set type = \"kafka\" under [sink], or store = \"postgres\""
@@ -113,7 +115,7 @@ impl Conversion<'_> {
                 self.error(&dead_letter.store, reason);
                 None
             }
-            // The error was already reported for the sink or for the checkpoint store.
+            // The error was already reported for the checkpoint store or its sink.
             (DlqStoreChoice::Kafka, _) => None,
         }
     }

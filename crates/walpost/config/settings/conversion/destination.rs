@@ -12,13 +12,13 @@ use crate::config::settings::{files, rotation};
 use crate::config::{overrides, raw};
 
 impl Conversion<'_> {
-    /// Returns `Some(None)` if the sink is not such a destination.
-    pub(super) fn destination(&mut self, file: &raw::File) -> Option<Option<Destination>> {
+    /// Rejects the sections of other sinks, and returns that of the selected one, if it has a valid one.
+    pub(super) fn destination(&mut self, file: &raw::File) -> Option<Destination> {
         let sink = file.sink.r#type.value?;
-        let mut destination = Some(None);
+        let mut destination = None;
         for options in &file.destinations {
             if sink.kind() == Some(options.kind) {
-                destination = self.selected_destination(options).map(Some);
+                destination = self.selected_destination(options);
             } else if options.place.is_some() {
                 let reason = format!(
                     "[config_conflict] this section does not apply to the {:?} sink; remove it, or set type = {:?}",

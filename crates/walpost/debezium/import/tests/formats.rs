@@ -181,8 +181,8 @@ fn http_sink_becomes_a_webhook_once_its_differences_are_confirmed() {
         let imported = import(&format!("{}{http}debezium.sink.http.authentication.type={authentication}", server()));
         assert!(imported.undecided.len() == decisions && !imported.toml.contains("hunter2"), "{}", imported.toml);
         let environment = environment().with_variable("WEBHOOK_SECRET", &"A".repeat(32));
-        assert!(config::parse_any(&imported.toml, false, &environment).is_err());
-        let settings = config::parse_any(&imported.without_undecided(), false, &environment).unwrap().settings;
+        assert!(config::parse(&imported.toml, false, &environment).is_err());
+        let settings = config::parse(&imported.without_undecided(), false, &environment).unwrap().settings;
         assert_eq!(settings.sink_place(), "webhook https://example.com");
     }
 }
@@ -225,7 +225,7 @@ fn broker_sinks_keep_their_addresses_and_lose_their_secrets() {
         assert!(imported.undecided.len() == 1 && toml.contains(line) && !toml.contains("hunter2"), "{toml}");
         let secrets = ["RABBITMQ_PASSWORD", "NATS_CREDENTIALS", "REDIS_PASSWORD"];
         let environment = secrets.iter().fold(environment(), |environment, name| environment.with_variable(name, "x"));
-        let settings = config::parse_any(&imported.without_undecided(), false, &environment).unwrap().settings;
+        let settings = config::parse(&imported.without_undecided(), false, &environment).unwrap().settings;
         assert_eq!(settings.sink_place(), place);
     }
 }
@@ -236,7 +236,7 @@ fn colons_of_a_redis_stream_move_from_the_topic_to_the_sink() {
         let sink = "debezium.sink.type=redis\ndebezium.sink.redis.address=h:7";
         let imported =
             import(&format!("{}{sink}\ndebezium.transforms.o.route.topic.replacement={replacement}", server()));
-        let settings = config::parse_any(&imported.without_undecided(), false, &environment()).unwrap().settings;
+        let settings = config::parse(&imported.without_undecided(), false, &environment()).unwrap().settings;
         assert_eq!(settings.sink_place(), format!("redis redis://h:7 (stream \"{stream}\")"));
     }
 }

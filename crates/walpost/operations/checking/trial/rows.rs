@@ -16,7 +16,7 @@ use walpost_core::router::outbox::Outbox;
 use walpost_postgres::admin::inspect::Table;
 use walpost_postgres::sample::SampledRow;
 
-use crate::config::settings::SinkSettings;
+use crate::config::settings::Sink;
 use crate::operations::checking::schema_check::to_pgoutput_column;
 use crate::wall_clock::wall_clock;
 
@@ -90,10 +90,10 @@ impl Sample<'_> {
 }
 
 /// Returns the size of the largest record that the sink's client accepts.
-pub(super) fn size_limit(sink: SinkSettings<'_>) -> Option<usize> {
+pub(super) fn size_limit(sink: &Sink) -> Option<usize> {
     match sink {
         #[cfg(feature = "kafka")]
-        SinkSettings::Kafka(kafka) => walpost_kafka::check::max_record_bytes(kafka),
+        Sink::Kafka(kafka) => walpost_kafka::check::max_record_bytes(kafka),
         _ => None,
     }
 }
