@@ -7,9 +7,6 @@ use walpost_core::problem::hint::Hint;
 /// The page that lists the others.
 pub(crate) const INDEX: &str = "README";
 
-/// The settings of the site, which list the pages and sections that have moved.
-const BOOK: &str = include_str!("../../book.toml");
-
 macro_rules! pages {
     ($($name:literal)+) => {
         const PAGES: &[(&str, &str)] = &[$( ($name, include_str!(concat!("../../docs/", $name, ".md"))) ),+];
@@ -101,24 +98,6 @@ pages! {
 pub(crate) fn read(reference: &str) -> Result<&'static str, Problem> {
     let (path, section) = reference.split_once('#').unwrap_or((reference, ""));
     let name = path.trim_start_matches("docs/").trim_end_matches(".md");
-    match (read_at(name, section), new_place(name, section)) {
-        (Err(_), Some((name, section))) => read_at(name, section),
-        (outcome, _) => outcome,
-    }
-}
-
-/// Returns the page and the section to which this one has moved. The hints of earlier releases still name the old ones.
-fn new_place(name: &str, section: &str) -> Option<(&'static str, &'static str)> {
-    let start = match section {
-        "" => format!("\"/{name}.html\" = \""),
-        _ => format!("\"/{name}.html#{section}\" = \""),
-    };
-    let target = BOOK.lines().find_map(|line| line.strip_prefix(&start))?;
-    let (name, section) = target.trim_end_matches('"').split_once(".html")?;
-    Some((name, section.trim_start_matches('#')))
-}
-
-fn read_at(name: &str, section: &str) -> Result<&'static str, Problem> {
     let Some((_, page)) = PAGES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
         if let Some(entry) = codes::find(name.trim_matches(['[', ']'])) {
             return Ok(entry.meaning);
@@ -183,13 +162,6 @@ mod tests {
         assert_eq!(read("[topic_missing]"), Ok("The topic does not exist."));
         let refusal = read("../Cargo.toml").unwrap_err().to_string();
         assert!(refusal.contains("choose one of these: README, SUMMARY, adopting"), "{refusal}");
-    }
-
-    #[test]
-    fn released_links_still_lead_to_a_section() {
-        let released = include_str!("../../tests/compat/ea24e038/links.txt");
-        let broken = Vec::from_iter(released.lines().filter(|link| read(link).is_err()));
-        assert!(broken.is_empty(), "add these to the redirects in book.toml: {broken:#?}");
     }
 
     #[test]

@@ -137,7 +137,7 @@ fn unsupported_option_blocks_the_relay_until_resolved() {
 }
 
 #[test]
-fn reads_iso_8859_1_properties() {
+fn names_the_line_of_properties_that_is_not_utf_8() {
     let directory = TempDir::new();
     let path = directory.path().join("worker.properties");
     std::fs::write(
@@ -147,7 +147,8 @@ fn reads_iso_8859_1_properties() {
     )
     .unwrap();
     let printed = import(&[path.to_str().unwrap()]);
-    assert!(text(&printed.stdout).contains("/gr%C3%B6%C3%9Fe\""), "{}{}", text(&printed.stdout), text(&printed.stderr));
+    let errors = text(&printed.stderr);
+    assert!(printed.status.code() == Some(3) && errors.contains("line 6 is not UTF-8"), "{errors}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::Value;
 use walpost::exit::Exit;
 use walpost_testkit::relay::Relay;
 
-use super::{releases, save};
+use super::{fixture_paths, save};
 use crate::support::rig::{LIMIT, Rig, WALPOST, eventually};
 use crate::support::telemetry::{wait_for_status, wait_for_value, wait_until_ready};
 
@@ -193,9 +193,9 @@ fn every_released_name_still_exists() {
     let removed = removed_names();
     // A line ends with its name, as in `flag run --drain`.
     let is_removed = |line: &str| line.rsplit(' ').next().is_some_and(|name| removed.contains(name));
-    for release in releases() {
-        let released = fs::read_to_string(release.join("interface.txt")).unwrap();
+    for path in fixture_paths("interface.txt") {
+        let released = fs::read_to_string(&path).unwrap();
         let missing: Vec<&str> = released.lines().filter(|line| !names.contains(*line) && !is_removed(line)).collect();
-        assert!(missing.is_empty(), "names of {} are gone: {missing:#?}", release.display());
+        assert!(missing.is_empty(), "names of {} are gone: {missing:#?}", path.display());
     }
 }

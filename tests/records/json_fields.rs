@@ -19,7 +19,7 @@ fn rig(label: &str) -> Rig {
 #[test]
 fn fields_make_the_record_park_their_key_and_protect_their_rows_from_a_prune() {
     let rig = rig("json_wal");
-    rig.call(&["init", "--with-coverage"]).assert_success();
+    rig.call(&["init", "--with-prune"]).assert_success();
     let relay = rig.start_streaming();
     rig.sql(
         r#"INSERT INTO outbox (content) VALUES

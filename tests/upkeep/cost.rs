@@ -98,7 +98,7 @@ fn only_partitions_with_new_rows_get_their_ranges_extended() {
     let metered = metered(Mode::Wal);
     let shop = &metered.shop;
     shop.sql(Role::Owner, "DROP TABLE outbox").unwrap();
-    let init = ["init", "--with-outbox", "--partitioned", "--with-coverage", "--grant-to", "walpost"];
+    let init = ["init", "--with-outbox", "--partitioned", "--with-prune", "--grant-to", "walpost"];
     shop.call_as(Role::Administrator, &init).unwrap().assert_success();
     for year in 1990..2020 {
         let bounds = format!("FROM ('{year}-01-01') TO ('{year}-12-31')");

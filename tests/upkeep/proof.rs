@@ -269,7 +269,7 @@ fn refuses_without_the_checkpoint_file() {
     let path = rig.walpost.folder().join("checkpoint");
     let quoted = toml_string(path.to_str().unwrap());
     rig.configure(|config| config.set("checkpoint", "store", r#""file""#).set("checkpoint", "path", &quoted));
-    rig.call(&["init", "--with-coverage"]).assert_success();
+    rig.call(&["init", "--with-prune"]).assert_success();
     rig.catch_up();
     insert(&rig, "gap", 1, "0");
     rig.drop_slot();

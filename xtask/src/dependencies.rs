@@ -63,7 +63,7 @@ mod tests {
         assert_eq!(workspace("walpost"), all);
         assert_eq!(workspace("walpost-events"), ["walpost-core"]);
         assert_eq!(workspace("walpost-kafka"), ["walpost-core", "walpost-google", "walpost-http", "walpost-shell"]);
-        assert_eq!(workspace("walpost-google"), ["walpost-http", "walpost-shell"]);
+        assert_eq!(workspace("walpost-google"), ["walpost-core", "walpost-http", "walpost-shell"]);
         assert_eq!(
             workspace("walpost-pubsub"),
             ["walpost-core", "walpost-google", "walpost-http", "walpost-shell", "walpost-sink"]
@@ -78,7 +78,7 @@ mod tests {
                 ["walpost-core", "walpost-http", "walpost-shell", "walpost-sink"]
             );
         }
-        assert_eq!(workspace("walpost-http"), ["walpost-shell"]);
+        assert_eq!(workspace("walpost-http"), ["walpost-core", "walpost-shell"]);
         assert!(workspace("walpost-shell").is_empty());
         assert!(workspace("walpost-core").is_empty());
         assert!(workspace("walpost-inbox").is_empty());

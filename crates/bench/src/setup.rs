@@ -186,7 +186,7 @@ impl<'a> Setup<'a> {
         succeed(&walpost, "init")?;
         if self.contestant == Contestant::Replay {
             // The rows are older than this proof, but the replay still evaluates it for each of them.
-            succeed(&walpost, "init --with-coverage")?;
+            succeed(&walpost, "init --with-prune")?;
         }
         if matches!(self.contestant, Contestant::Reconcile | Contestant::Replay) {
             let relay = walpost.begin(&["run", "--until", &end])?;

@@ -30,7 +30,7 @@ impl Key {
                  `-`; rename the file"
             ));
         }
-        let text = text.trim_start_matches('\u{feff}').trim();
+        let text = text.trim();
         let bytes = if text.len() == 2 * KEY_BYTES { from_hex(text) } else { STANDARD.decode(text).ok() };
         let mac = bytes.filter(|bytes| bytes.len() == KEY_BYTES).and_then(|bytes| Hmac::new_from_slice(&bytes).ok());
         let mac = mac.ok_or("a key must be 32 bytes in base64 or hex; create one with: openssl rand -base64 32")?;
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn base64_and_hex_spell_the_same_key() {
         let key = Key::parse("k", &"0B".repeat(32)).unwrap();
-        assert_eq!(Key::parse("k", &format!("\u{feff}{}\r\n", STANDARD.encode([11; 32]))).unwrap(), key);
+        assert_eq!(Key::parse("k", &format!("{}\r\n", STANDARD.encode([11; 32]))).unwrap(), key);
         assert_ne!(Key::parse("k", &"0c".repeat(32)).unwrap(), key);
         assert_eq!(format!("{key:?}"), "Key { id: \"k\", .. }");
     }

@@ -8,6 +8,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use walpost_core::util::text_file;
 
 use crate::{LoginError, Service};
 
@@ -87,14 +88,12 @@ impl CredentialsFile {
         if bytes.len() as u64 > MAX_FILE_BYTES {
             return Err(invalid("are larger than 1 MiB"));
         }
-        if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-            return Err(LoginError::refused(format!("{name} are in UTF-16"), "save the file as UTF-8"));
-        }
-        let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-        if bytes.trim_ascii().is_empty() {
+        let text = text_file::decode(bytes)
+            .map_err(|_| LoginError::refused(format!("{name} are not UTF-8 text"), "save the file as UTF-8"))?;
+        if text.trim_ascii().is_empty() {
             return Err(invalid("are empty"));
         }
-        let json: Value = serde_json::from_slice(bytes).map_err(|error| {
+        let json: Value = serde_json::from_str(&text).map_err(|error| {
             invalid(&format!("are not valid JSON at line {}, column {}", error.line(), error.column()))
         })?;
         match json["type"].as_str().and_then(Kind::parse) {

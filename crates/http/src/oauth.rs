@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 pub use endpoint::{Endpoint, KeyNames};
 use serde_json::Value;
+use walpost_core::util::text_file;
 
 /// The time limit for getting one token. Commands wait ten seconds for a broker, and should show this error instead.
 pub const FETCH_LIMIT: Duration = Duration::from_secs(8);
@@ -72,8 +73,9 @@ impl Token {
     ///
     /// # Errors
     /// Returns the end of the phrase "X returned".
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let text = text.trim_start_matches('\u{feff}').trim();
+    pub fn parse(bytes: &[u8]) -> Result<Self, &'static str> {
+        let text = text_file::decode(bytes).map_err(|_| "bytes that are not UTF-8 text")?;
+        let text = text.trim();
         let response = if text.starts_with('{') { text.parse().map_err(|_| "invalid JSON")? } else { Value::Null };
         let value = match &response {
             Value::Null => text,
@@ -107,8 +109,7 @@ pub async fn from_command(name: &str, command: &str) -> Result<Token, TokenError
     let describe = |what: String| format!("{name} {what}; test the command in a shell");
     // A secrets agent may not be up yet when the machine boots.
     let output = walpost_shell::read_secret(command).await.map_err(|what| TokenError::Unavailable(describe(what)))?;
-    Token::parse(&String::from_utf8_lossy(&output))
-        .map_err(|what| TokenError::Refused(describe(format!("printed {what}"))))
+    Token::parse(&output).map_err(|what| TokenError::Refused(describe(format!("printed {what}"))))
 }
 
 /// Reads a number of seconds. Microsoft Entra ID's first API sends them as a string.
@@ -142,7 +143,7 @@ mod tests {
             (format!(r#"{{"access_token": "{}", "expires_in": 600}}"#, jwt(-5)), 600),
             (r#"{"access_token": "opaque", "expires_in": "3599"}"#.to_owned(), 3_599),
         ] {
-            let token = Token::parse(&text).unwrap();
+            let token = Token::parse(text.as_bytes()).unwrap();
             assert!(token.remaining().as_secs().abs_diff(seconds) < 60, "{text}");
             assert!(token.renew_after.as_secs().abs_diff(seconds / 2) < 60, "{text}");
         }
@@ -150,9 +151,9 @@ mod tests {
 
     #[test]
     fn rejects_text_that_is_not_a_valid_token() {
-        assert_eq!(Token::parse("org!session|1").unwrap().value, "org!session|1");
+        assert_eq!(Token::parse(b"org!session|1").unwrap().value, "org!session|1");
         for text in ["", "Bearer abc", "a\nb", "a\u{1}b", "<html>", "{", "{}", r#"{"access_token": ""}"#, &jwt(-5)] {
-            assert!(Token::parse(text).is_err(), "{text}");
+            assert!(Token::parse(text.as_bytes()).is_err(), "{text}");
         }
     }
 

@@ -41,21 +41,12 @@ pub struct Connector {
     pub(crate) deployment: Deployment,
 }
 
-/// Decodes a file as UTF-8, or else as ISO-8859-1.
-///
-/// `java.util.Properties` reads ISO-8859-1, so older files use it, while newer files use UTF-8. ISO-8859-1 text with
-/// non-ASCII characters is almost never valid UTF-8 by chance. JSON must be UTF-8.
+/// Converts a decoded file to a string.
 ///
 /// # Errors
-/// The file is JSON, but not valid UTF-8.
+/// It is not UTF-8.
 pub fn decoded(bytes: Vec<u8>) -> Result<String, String> {
-    String::from_utf8(bytes).or_else(|error| {
-        let bytes = error.as_bytes();
-        match bytes.trim_ascii_start().first() {
-            Some(b'{' | b'[') => Err(format!("invalid JSON: {}", error.utf8_error())),
-            _ => Ok(bytes.iter().map(|byte| char::from(*byte)).collect()),
-        }
-    })
+    String::from_utf8(bytes).map_err(|error| error.to_string())
 }
 
 /// The connectors and workers from all input files.
@@ -81,7 +72,7 @@ impl InputFiles {
     /// # Errors
     /// The file cannot be parsed, exceeds a limit, or contains no connector or worker.
     pub fn read(&mut self, file: &str, text: &str) -> Result<(), String> {
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
         self.read_text(file, &text, MAX_NESTING)?;
         self.check_size()
     }
@@ -354,18 +345,6 @@ mod tests {
         assert_eq!(everything.worker.get("key.converter"), Some("X"));
         let everything = read("debezium.source.connector.class=P\ndebezium.format.value=simplestring").unwrap();
         assert_eq!(everything.connectors[0].runtime, Runtime::Server);
-    }
-
-    #[test]
-    fn decodes_utf_8_or_else_iso_8859_1() {
-        for (bytes, expected) in [
-            ("a=\u{fc}".as_bytes(), Ok("a=\u{fc}")),
-            (b"a=\xfc", Ok("a=\u{fc}")),
-            (b"a=\xe9t\xe9 \xa7", Ok("a=\u{e9}t\u{e9} \u{a7}")),
-            (b" {\"a\":\"\xfc\"}", Err("invalid JSON: invalid utf-8 sequence of 1 bytes from index 7")),
-        ] {
-            assert_eq!(decoded(bytes.to_vec()), expected.map(str::to_owned).map_err(str::to_owned), "{bytes:?}");
-        }
     }
 
     #[test]

@@ -1,28 +1,6 @@
 //! Converts Connect values into TOML: quoting, redacting secrets, and translating `ConfigProvider` references.
 
-use std::fmt::Write;
-
-/// Formats a value as a TOML string.
-pub fn quoted(value: &str) -> String {
-    let is_plain = value.chars().all(|ch| !ch.is_control());
-    if is_plain && value.contains(['\\', '"']) && !value.contains('\'') {
-        return format!("'{value}'");
-    }
-    let mut quoted = String::from("\"");
-    for ch in value.chars() {
-        // Writing to a `String` cannot fail.
-        let _ = match ch {
-            '"' | '\\' => write!(quoted, "\\{ch}"),
-            '\n' => quoted.write_str("\\n"),
-            '\t' => quoted.write_str("\\t"),
-            '\r' => quoted.write_str("\\r"),
-            ch if ch.is_control() => write!(quoted, "\\u{:04X}", u32::from(ch)),
-            ch => quoted.write_char(ch),
-        };
-    }
-    quoted.push('"');
-    quoted
-}
+pub(crate) use walpost_core::util::quoting::toml_string as quoted;
 
 /// Escapes a value so that walpost finds no reference in it. walpost reads `$$` as one `$`, and needs the escape only
 /// before `{` or `$`.

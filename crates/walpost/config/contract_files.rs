@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+use walpost_core::util::text_file;
 use walpost_events::contract::Files;
 
 use crate::input;
@@ -55,7 +56,10 @@ pub(crate) fn read(directory: &Path) -> Result<Files, String> {
             if target.is_dir() {
                 directories.push(format!("{prefix}{name}/"));
             } else if target.is_file() {
-                let content = input::read_file(&target, MAX_FILE_BYTES).map_err(|error| unreadable(&path, &error))?;
+                let bytes =
+                    input::read_binary_file(&target, MAX_FILE_BYTES).map_err(|error| unreadable(&path, &error))?;
+                // The directory may also hold binary files. Only the reader of a schema knows whether it needs text.
+                let content = text_file::decode(&bytes).map_or(bytes, String::into_bytes);
                 if !targets.insert(target) {
                     repeated_bytes += content.len();
                 }

@@ -19,7 +19,7 @@ file without connecting to anything. It prints one line per error, up to 100. An
 add `--without-secrets`, which skips the keys whose variable or file is missing.
 
 `-c` may come before or after the subcommand, and `-c -` reads standard input. The file must be smaller than 1 MiB, and
-may be UTF-8 or UTF-16, with or without a byte order mark. The same applies to each `${file:…}`.
+be UTF-8, or UTF-16 with a byte order mark. The same applies to each `${file:…}`.
 
 For completion and validation in an editor, run `walpost config schema > walpost.schema.json` and make
 `#:schema ./walpost.schema.json` the first line of the file. Taplo and Even Better TOML then check names and types,

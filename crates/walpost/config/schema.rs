@@ -18,9 +18,9 @@ use super::value::{Millis, Names, Properties, Size, Text, Value};
 const DECIMAL: &str = r"[0-9]+(\.[0-9]{1,2})?";
 const INTEGER: &str = r"\+?[0-9]+";
 
-/// The units of `spelling::duration_millis` that are not case-sensitive, which are all except `m`.
+/// The usual units of `spelling::duration_millis`, except `m`, which is case-sensitive.
 const DURATION_UNITS: &str = "ms|msec|millis|milliseconds?|s|secs?|seconds?|mins?|minutes?|h|hr|hours?|d|days?";
-/// The units of `spelling::size_bytes`.
+/// The usual units of `spelling::size_bytes`.
 const SIZE_UNITS: &str = "b|(k|m|g)(b|i|ib)";
 
 /// Returns the schema as JSON text.

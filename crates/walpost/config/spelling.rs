@@ -2,69 +2,48 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use bytesize::ByteSize;
+use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
+
 /// Parses a duration with units into milliseconds: `500ms`, `5s`, `1.5 h`, `1m30s`.
 pub(crate) fn duration_millis(text: &str) -> Option<u64> {
-    let mut rest = text.trim();
-    let mut total: u64 = 0;
-    loop {
-        let (number, tail) = split_number(rest);
-        let (unit, tail) = tail.split_at(tail.find(|ch: char| !ch.is_ascii_alphabetic()).unwrap_or(tail.len()));
-        let factor = match unit.to_ascii_lowercase().as_str() {
-            // Some tools read `M` as months.
-            _ if unit == "M" => return None,
-            "ms" | "msec" | "millis" | "millisecond" | "milliseconds" => 1,
-            "s" | "sec" | "secs" | "second" | "seconds" => 1000,
-            "m" | "min" | "mins" | "minute" | "minutes" => 60_000,
-            "h" | "hr" | "hour" | "hours" => 3_600_000,
-            "d" | "day" | "days" => 86_400_000,
-            _ => return None,
-        };
-        total = total.checked_add(scaled(number, factor)?)?;
-        rest = tail.trim_start();
-        if rest.is_empty() {
-            return Some(total);
-        }
+    // Some tools read `M` as months.
+    let may_be_months = text.split(|character: char| !character.is_ascii_alphabetic()).any(|unit| unit == "M");
+    // `--since 10:00:00` is more likely a time of day than an age.
+    let may_be_time_of_day = text.contains(':');
+    if may_be_months || may_be_time_of_day || may_have_thousands_separator(text) {
+        return None;
     }
+    let span = SpanParser::new().parse_span(text.trim().to_ascii_lowercase()).ok()?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    let is_whole_millis = duration.subsec_nanos() % 1_000_000 == 0;
+    if !is_whole_millis {
+        return None;
+    }
+    u64::try_from(duration.as_millis()).ok()
 }
 
 /// Parses a size into bytes: `16777216`, `16MiB`, `16Mi`, `1.5 gb`.
-///
-/// A bare `k`, `M` or `G` is rejected, because it is a power of 1000 in Kubernetes and of 1024 in Docker and Java.
 pub(super) fn size_bytes(text: &str) -> Option<u64> {
-    let (number, unit) = split_number(text.trim());
-    let factor = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        "ki" | "kib" => 1 << 10,
-        "mi" | "mib" => 1 << 20,
-        "gi" | "gib" => 1 << 30,
-        _ => return None,
-    };
-    scaled(number, factor)
+    let text = text.trim();
+    if let Ok(bytes) = text.parse() {
+        return Some(bytes);
+    }
+    // A bare `k`, `M` or `G` is a power of 1000 in Kubernetes, and of 1024 in Docker and Java.
+    let has_clear_unit = text.ends_with(['b', 'B', 'i', 'I']);
+    if !has_clear_unit || may_have_thousands_separator(text) {
+        return None;
+    }
+    let ByteSize(bytes) = text.parse().ok()?;
+    // The parser saturates instead of reporting an overflow.
+    (bytes < u64::MAX).then_some(bytes)
 }
 
-/// Splits off a leading decimal number and the blanks after it.
-fn split_number(text: &str) -> (&str, &str) {
-    let (number, rest) = text.split_at(text.find(|ch: char| !ch.is_ascii_digit() && ch != '.').unwrap_or(text.len()));
-    (number, rest.trim_start())
-}
-
-/// Multiplies a decimal number by `factor`, rounding down.
-///
-/// At most two decimals are allowed, because the dot in `1.000` may be a thousands separator.
-fn scaled(number: &str, factor: u64) -> Option<u64> {
-    let Some((whole, decimals)) = number.split_once('.') else {
-        return number.parse::<u64>().ok()?.checked_mul(factor);
-    };
-    let divisor = match decimals.len() {
-        1 if factor > 1 => 10,
-        2 if factor > 1 => 100,
-        _ => return None,
-    };
-    let fraction = decimals.parse::<u64>().ok()? * factor / divisor;
-    whole.parse::<u64>().ok()?.checked_mul(factor)?.checked_add(fraction)
+/// Returns whether a number such as `1,000` or `1.000` could mean either one or a thousand.
+fn may_have_thousands_separator(text: &str) -> bool {
+    let decimals = text.split_once('.').map_or("", |(_, decimals)| decimals);
+    text.contains(',') || decimals.bytes().take_while(u8::is_ascii_digit).count() > 2
 }
 
 /// Parses `IP:PORT`, `localhost:PORT`, or `:PORT` and `*:PORT` for all IPv4 interfaces. No name is resolved.
@@ -98,15 +77,61 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_need_an_unambiguous_unit() {
-        for (text, millis) in
-            [("500ms", 500), (" 5 S ", 5000), ("1.5h", 5_400_000), ("1m30s", 90_000), ("2min", 120_000)]
-        {
+    fn documented_durations_keep_their_values() {
+        for (text, millis) in [
+            ("0s", 0),
+            ("500ms", 500),
+            ("500MS", 500),
+            ("5s", 5_000),
+            (" 5 S ", 5_000),
+            ("90s", 90_000),
+            ("1m30s", 90_000),
+            ("1m 30s", 90_000),
+            ("5m", 300_000),
+            ("2min", 120_000),
+            ("2h", 7_200_000),
+            ("1.5H", 5_400_000),
+            ("48h", 172_800_000),
+            ("1d12h", 129_600_000),
+            ("7D", 604_800_000),
+            ("7 days", 604_800_000),
+            ("9150d", 790_560_000_000),
+        ] {
             assert_eq!(duration_millis(text), Some(millis), "{text}");
         }
-        for text in ["", "5", "s", "5M", "-5s", "1,5s", "1.000s", "1.5ms", "1..s", "1m30", "5µs", "999999999999999999d"]
-        {
+    }
+
+    #[test]
+    fn durations_need_an_unambiguous_unit() {
+        let malformed = ["", "5", "s", "-5s", "5s ago", "1..s", "1m30", "999999999999999999d", "2026-01-31"];
+        let ambiguous = ["5M", "1mo", "1y", "1,5s", "1.000s", "10:00:00"];
+        let too_precise = ["1.5ms", "5µs"];
+        for text in [&malformed[..], &ambiguous, &too_precise].concat() {
             assert_eq!(duration_millis(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn documented_size_units_keep_their_values_in_any_case() {
+        for (unit, bytes) in [
+            ("B", 1),
+            ("kB", 1_000),
+            ("MB", 1_000_000),
+            ("GB", 1_000_000_000),
+            ("KiB", 1 << 10),
+            ("MiB", 1 << 20),
+            ("GiB", 1 << 30),
+            ("Ki", 1 << 10),
+            ("Mi", 1 << 20),
+            ("Gi", 1 << 30),
+        ] {
+            for text in [format!("3{unit}"), format!("3 {}", unit.to_lowercase()), format!("3{}", unit.to_uppercase())]
+            {
+                assert_eq!(size_bytes(&text), Some(3 * bytes), "{text}");
+            }
+        }
+        for text in ["3k", "3M", "3G", "1.5", "1,5MB"] {
+            assert_eq!(size_bytes(text), None, "{text}");
         }
     }
 

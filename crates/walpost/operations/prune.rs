@@ -23,10 +23,11 @@ use walpost_core::continuity::OpenGap;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::{Hint, role_argument};
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
+use walpost_core::util::quoting::shell_word;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::Publication;
@@ -237,7 +238,7 @@ async fn require_delete(sql: &sql::Session, settings: &Settings, outbox: &Outbox
             let role = quote_identifier(&role);
             Hint::new("as the owner, run: ").sql(format!("GRANT DELETE ON {} TO {role}", quote_table(&outbox.table)))
         }
-        None => Hint::as_owner(format!("init --with-prune --grant-to {}", role_argument(&role))),
+        None => Hint::as_owner(format!("init --with-prune --grant-to {}", shell_word(&role))),
     };
     let what = format!("the role cannot delete the rows of {}", outbox.table);
     Err(CommandError::because(Exit::SourceRefused, Problem::new(codes::OUTBOX_DELETE_DENIED, what).hint(hint)).into())

@@ -14,8 +14,7 @@ section! {
     OUTPUT_FAILED = "output_failed":
         "Standard output or an output file cannot be written. Check space and permissions.";
     FILE_TOO_LARGE = "file_too_large": "An input file exceeds the size limit. Check the path.";
-    FILE_ENCODING = "file_encoding": "An input file is not UTF-8 or UTF-16. Convert it.";
-    FILE_COMPRESSED = "file_compressed": "An input file is compressed. Unpack it.";
+    FILE_ENCODING = "file_encoding": "An input file is neither UTF-8 nor UTF-16 with a byte order mark. Save it as UTF-8.";
 }
 
 section! {

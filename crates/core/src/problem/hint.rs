@@ -8,6 +8,8 @@ use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
+use crate::util::quoting::shell_word;
+
 /// The `-c` option of this process, with a leading space. Unset if the file is found without the option.
 static CONFIG_OPTION: OnceLock<String> = OnceLock::new();
 
@@ -25,8 +27,7 @@ pub fn command(arguments: &str) -> String {
 /// Returns a role's name as the value of `--grant-to` in a shell.
 #[must_use]
 pub fn role_argument(name: &str) -> String {
-    let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
-    if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
+    shell_word(name)
 }
 
 /// Prose, and the commands and statements that it suggests.
@@ -61,7 +62,7 @@ impl Hint {
     /// Returns the hint to run the one command that repairs a relay's tables, grants and indexes.
     #[must_use]
     pub fn grant_to(role: &str) -> Self {
-        Self::as_owner(format!("init --grant-to {}", role_argument(role)))
+        Self::as_owner(format!("init --grant-to {}", shell_word(role)))
     }
 
     /// Returns the hint to run a walpost command as the outbox's owner.

@@ -1,32 +1,30 @@
-//! Decodes text files in the encodings that editors and shells write: UTF-8 or UTF-16, with or without a byte order
-//! mark.
+//! Decodes the text files that users supply.
 
-/// Converts UTF-16 to UTF-8 and removes a byte order mark. Other bytes are returned as they are. Windows PowerShell 5
-/// writes UTF-16 for `> file`.
+/// The bytes of a file are not text in a supported encoding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("[file_encoding] line {line} is not UTF-8 text; save the file as plain text in UTF-8")]
+pub struct NotText {
+    line: usize,
+}
+
+impl From<NotText> for std::io::Error {
+    fn from(error: NotText) -> Self {
+        Self::new(std::io::ErrorKind::InvalidData, error)
+    }
+}
+
+/// Decodes UTF-8, or the encoding that a byte order mark names, and removes that mark. Windows PowerShell 5 writes
+/// UTF-16 with a mark for `> file`.
 ///
 /// # Errors
-/// The file is compressed, UTF-32, or invalid UTF-16.
-pub fn to_utf8(bytes: Vec<u8>) -> Result<Vec<u8>, &'static str> {
-    let (body, unit): (_, fn([u8; 2]) -> u16) = match bytes.as_slice() {
-        [0xEF, 0xBB, 0xBF, rest @ ..] => return Ok(rest.to_vec()),
-        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => {
-            return Err("[file_encoding] the file is UTF-32; save it as UTF-8");
-        }
-        [0x1F, 0x8B, ..] | [b'P', b'K', 3, 4, ..] => {
-            return Err("[file_compressed] the file is compressed; unpack it first");
-        }
-        [0xFF, 0xFE, rest @ ..] => (rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => (rest, u16::from_be_bytes),
-        // Without a byte order mark, the zero bytes of two ASCII characters show the byte order.
-        all @ [1..=0x7F, 0, 1..=0x7F, 0, ..] => (all, u16::from_le_bytes),
-        all @ [0, 1..=0x7F, 0, 1..=0x7F, ..] => (all, u16::from_be_bytes),
-        _ => return Ok(bytes),
-    };
-    let (pairs, odd) = body.as_chunks::<2>();
-    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-    match text {
-        Ok(text) if odd.is_empty() => Ok(text.into_bytes()),
-        _ => Err("[file_encoding] the file starts as UTF-16 but is not valid UTF-16; save it as UTF-8"),
+/// The bytes are invalid in that encoding, or contain a NUL. UTF-16 without a mark is often valid UTF-8 with NULs, and
+/// would otherwise become a wrong password.
+pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    let invalid = if is_malformed { char::REPLACEMENT_CHARACTER } else { '\0' };
+    match text.split_once(invalid) {
+        Some((before, _)) => Err(NotText { line: before.matches('\n').count() + 1 }),
+        None => Ok(text.into_owned()),
     }
 }
 
@@ -41,6 +39,34 @@ pub fn without_final_newline(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const TEXT: &str = "a = \"größe 😀 \u{fffd}\"\r\n";
+
+    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes).collect()
+    }
+
+    #[test]
+    fn byte_order_mark_selects_the_encoding() {
+        let marked = format!("\u{feff}{TEXT}");
+        for bytes in [TEXT.into(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), marked.into()] {
+            assert_eq!(decode(&bytes).as_deref(), Ok(TEXT), "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn error_names_the_first_line_that_is_not_text() {
+        for (case, bytes, line) in [
+            ("Latin-1", &b"a\n\xFC"[..], 2),
+            ("UTF-16 without a mark", b"a\0b\0", 1),
+            ("truncated UTF-16", b"\xFF\xFEa\0b", 1),
+            ("an unpaired surrogate", b"\xFF\xFE\0\xD8a\0", 1),
+            ("UTF-32", b"\xFF\xFE\0\0a\0\0\0", 1),
+            ("gzip", b"\x1F\x8B\x08", 1),
+        ] {
+            assert_eq!(decode(bytes), Err(NotText { line }), "{case}");
+        }
+    }
 
     #[test]
     fn strips_trailing_blank_lines() {

@@ -84,7 +84,8 @@ impl Endpoint {
         if !body.trim_start().starts_with('{') {
             return Err(TokenError::Refused(format!("{self} returned no JSON; correct {url}")));
         }
-        Token::parse(&body).map_err(|what| TokenError::Refused(format!("{self} returned {what}; check {url}")))
+        Token::parse(body.as_bytes())
+            .map_err(|what| TokenError::Refused(format!("{self} returned {what}; check {url}")))
     }
 
     fn authority(&self) -> &str {

@@ -14,6 +14,6 @@ pub(super) fn read(path: &str) -> Result<Token, TokenError> {
         |cause: String| TokenError::Refused(format!("{cause}; check the path, and the program that writes the file"));
     let text =
         secret_files::read(path).map_err(|cause| refused(format!("cannot read {TOKEN_FILE} {path}: {cause}")))?;
-    let token = Token::parse(&text).map_err(|what| refused(format!("{TOKEN_FILE} {path} holds {what}")))?;
+    let token = Token::parse(text.as_bytes()).map_err(|what| refused(format!("{TOKEN_FILE} {path} holds {what}")))?;
     Ok(Token { renew_after: token.renew_after.min(FILE_INTERVAL), ..token })
 }

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::Read as _;
 
-use walpost_core::util::text_file::{to_utf8, without_final_newline};
+use walpost_core::util::text_file::{decode, without_final_newline};
 
 use super::Settings;
 
@@ -38,8 +38,8 @@ pub(crate) fn read(path: &str) -> Result<String, String> {
     if length.map_err(|error| error.to_string())? as u64 > MAX_BYTES {
         return Err("the file is larger than 1 MiB".to_owned());
     }
-    let bytes = to_utf8(bytes)?;
-    match without_final_newline(std::str::from_utf8(&bytes).map_err(|_| "the file is not UTF-8")?) {
+    let text = decode(&bytes).map_err(|error| error.to_string())?;
+    match without_final_newline(&text) {
         "" => Err("the file is empty".to_owned()),
         value => Ok(value.to_owned()),
     }

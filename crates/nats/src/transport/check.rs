@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
+use walpost_core::util::quoting::shell_word;
 use walpost_sink::{
     ErrorKind, SHORT_RETENTION_SECONDS, SendError, Servers, Subscribers, blocked, closed_route, is_older,
     unsafe_setting, untested,
@@ -117,10 +118,10 @@ async fn check_streams(
 fn create_command(servers: &Servers, subject: &str) -> String {
     let name = subject.trim_end_matches(['.', '>']).replace(|character: char| !character.is_ascii_alphanumeric(), "_");
     format!(
-        "nats --server {} stream add {} --subjects '{}' --replicas {} --discard new --defaults",
+        "nats --server {} stream add {} --subjects {} --replicas {} --discard new --defaults",
         servers.nodes[0],
         name.to_uppercase(),
-        subject.replace('\'', r"'\''"),
+        shell_word(subject),
         servers.nodes.len().min(3)
     )
 }

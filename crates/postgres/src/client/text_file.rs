@@ -4,13 +4,24 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use walpost_core::util::text_file::to_utf8;
+use walpost_core::util::text_file::decode;
 
 /// Far above the size of a bundle of all public root certificates.
 const MAX_BYTES: u64 = 16 << 20;
 
-/// Returns the file's content, converted from UTF-16 if necessary and without a byte order mark.
-pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+/// Returns the file's text.
+pub(crate) fn read(path: &Path) -> io::Result<String> {
+    Ok(decode(&read_bytes(path)?)?)
+}
+
+/// Returns a certificate or a key for OpenSSL. A file that is not text stays as it is, because a key may be in DER
+/// format, and OpenSSL ignores any bytes between PEM blocks.
+pub(crate) fn read_pem_or_der(path: &Path) -> io::Result<Vec<u8>> {
+    let bytes = read_bytes(path)?;
+    Ok(decode(&bytes).map_or(bytes, String::into_bytes))
+}
+
+fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut file = File::open(path)?.take(MAX_BYTES);
     file.read_to_end(&mut bytes)?;
@@ -20,7 +31,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
             MAX_BYTES >> 20
         )));
     }
-    to_utf8(bytes).map_err(io::Error::other)
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -32,7 +43,7 @@ mod tests {
         let path = std::env::temp_dir().join(format!("walpost-text-file-{}", std::process::id()));
         for bytes in [&b"a:b"[..], b"\xEF\xBB\xBFa:b", b"\xFF\xFEa\0:\0b\0"] {
             std::fs::write(&path, bytes).unwrap();
-            assert_eq!(read(&path).unwrap(), b"a:b");
+            assert_eq!(read(&path).unwrap(), "a:b");
         }
         std::fs::remove_file(path).unwrap();
     }

@@ -1,8 +1,9 @@
 //! Builds the text of the file, with the CHECK and DECIDE comments that the importer also writes.
 
 use crate::output::is_terminal_control;
+use walpost_core::util::quoting::toml_string;
 use walpost_import::options::DECIDE_PREFIX;
-use walpost_import::text::{literal, quoted};
+use walpost_import::text::literal;
 
 /// The value of a line whose only purpose is to make walpost reject the file.
 const BLOCKED: &str = "delete this line when decided";
@@ -40,12 +41,12 @@ impl Draft {
 
     /// Writes a key with a literal value.
     pub(super) fn key(&mut self, key: &str, value: &str) {
-        self.raw(&format!("{key} = {}", string(&literal(value))));
+        self.raw(&format!("{key} = {}", toml_string(&literal(value))));
     }
 
     /// Writes a router option, in which `${name}` refers to a regex group.
     pub(super) fn option(&mut self, name: &str, value: &str) {
-        self.raw(&format!("\"{name}\" = {}", string(value)));
+        self.raw(&format!("\"{name}\" = {}", toml_string(value)));
     }
 
     pub(super) fn comment(&mut self, text: &str) {
@@ -95,19 +96,6 @@ impl Draft {
 
 fn joined<'a>(lines: impl Iterator<Item = &'a Line>) -> String {
     lines.flat_map(|line| [line.text.as_str(), "\n"]).collect()
-}
-
-/// Formats a TOML string that has no character on which a terminal would act.
-fn string(value: &str) -> String {
-    if !value.contains(is_terminal_control) {
-        return quoted(value);
-    }
-    let escaped = |character: char| match character {
-        '"' | '\\' => format!("\\{character}"),
-        _ if is_terminal_control(character) => format!("\\u{:04X}", u32::from(character)),
-        _ => character.to_string(),
-    };
-    format!("\"{}\"", value.chars().map(escaped).collect::<String>())
 }
 
 /// Lists names or values from the database in a comment.

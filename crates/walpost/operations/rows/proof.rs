@@ -5,9 +5,10 @@
 use walpost_core::codes;
 use walpost_core::continuity::{OutboxFacts, Records, Setup};
 use walpost_core::problem::Problem;
-use walpost_core::problem::hint::{Hint, role_argument};
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
+use walpost_core::util::quoting::shell_word;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::checks;
 use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication};
@@ -23,7 +24,7 @@ use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 
 pub(crate) fn set_up_hint(settings: &Settings) -> Hint {
-    let role = role_argument(settings.connection().user());
+    let role = shell_word(settings.connection().user());
     Hint::as_owner(format!("init --with-prune --grant-to {role}")).text(", and restart the relay")
 }
 

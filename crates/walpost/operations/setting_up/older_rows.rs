@@ -15,9 +15,10 @@ use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::{Hint, role_argument};
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
+use walpost_core::util::quoting::shell_word;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::table::table_shape;
@@ -316,7 +317,7 @@ async fn choices(sql: &sql::Session, settings: &Settings, tables: &[TableName]) 
     // The backfill keeps its progress in a table that only an administrator may be able to create.
     if !inspect::may_add_own_table(sql).await? && !RelayTable::Backfill.is_usable(sql).await? {
         let role = inspect::role(sql).await?;
-        let command = format!("init --older-rows send --grant-to {}", role_argument(&role.name));
+        let command = format!("init --older-rows send --grant-to {}", shell_word(&role.name));
         send =
             Hint::new("to send them first, with an administrator's URL in WALPOST_SOURCE__URL, run: ").walpost(command);
     }

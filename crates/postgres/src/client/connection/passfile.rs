@@ -31,7 +31,7 @@ pub(super) fn password(
         Host::SocketFolder(directory) if is_default_directory(directory) => "localhost".to_owned(),
         Host::SocketFolder(directory) => directory.display().to_string(),
     };
-    Ok(find(&String::from_utf8_lossy(&text), [&host, &port, database, user]))
+    Ok(find(&text, [&host, &port, database, user]))
 }
 
 fn is_default_directory(directory: &Path) -> bool {

@@ -12,9 +12,8 @@ pub(super) fn read(name: &str, lookup: &impl Fn(&str) -> Option<String>) -> Resu
     let user_file = lookup("PGSERVICEFILE").map(PathBuf::from).or_else(|| file_in("HOME", ".pg_service.conf"));
     let system_file = file_in("PGSYSCONFDIR", "pg_service.conf");
     for path in [user_file, system_file].into_iter().flatten().filter(|path| path.is_file()) {
-        let bytes = crate::client::text_file::read(&path)
+        let text = crate::client::text_file::read(&path)
             .map_err(|error| failed(format!("cannot read {}: {error}", path.display())))?;
-        let text = String::from_utf8_lossy(&bytes);
         let mut lines = (1..).zip(text.lines().map(str::trim));
         let header = format!("[{name}]");
         if !lines.any(|(_, line)| line.starts_with(&header)) {

@@ -119,7 +119,7 @@ fn add_revocation_lists(store: &mut X509StoreBuilderRef, files: &Files, options:
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    crate::client::text_file::read(path)
+    crate::client::text_file::read_pem_or_der(path)
         .map_err(|error| Error::Tls { reason: format!("cannot read {}: {error}", path.display()) })
 }
 

@@ -10,8 +10,9 @@ use walpost_core::codes;
 use walpost_core::codes::Code;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::{Hint, role_argument};
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::util::quoting::shell_word;
 
 use super::privileges::with_url_of;
 use super::{Plan, Planner, Runner, subject_of};
@@ -46,7 +47,7 @@ impl Planner<'_> {
             let version = self.facts.version;
             let owner = self.ownership.service_of(&source.outbox.table);
             let as_owner =
-                Hint::new(with_url_of(owner)).walpost(format!("init --grant-to {}", role_argument(self.relay_role())));
+                Hint::new(with_url_of(owner)).walpost(format!("init --grant-to {}", shell_word(self.relay_role())));
             let outbox = &source.outbox;
             let planner = TablePlanner { outbox, options, shape, facts, version, as_owner, plan: &mut self.plan };
             planner.complete(&self.facts.role.name);

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::{Hint, role_argument};
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
+use walpost_core::util::quoting::shell_word;
 
 use super::relay_tables::is_in_schema;
 use super::{Difference, Planner, Runner, subject_of};
@@ -283,7 +284,7 @@ impl<'a> Planner<'a> {
                 "config sql{}{} --grant-to {}",
                 if is_first && self.wanted.fits_short_migration() { " --short" } else { "" },
                 if lacks_outbox { " --with-outbox" } else { "" },
-                role_argument(self.relay_role())
+                shell_word(self.relay_role())
             ))
             .text(", with any other options that you gave init, then run: ")
             .walpost("init");
@@ -319,14 +320,14 @@ impl<'a> Planner<'a> {
             let remedy = if self.is_unpublished(table) {
                 message += ", so it cannot publish it";
                 Hint::new("let the owner run the SQL from: ")
-                    .walpost(format!("config sql --grant-to {}", role_argument(self.relay_role())))
+                    .walpost(format!("config sql --grant-to {}", shell_word(self.relay_role())))
                     .text(format!(", or grant the owner's role to \"{name}\""))
             } else if self.plans_enqueue_for(table) {
                 message += ", so it must not own the function with which the application writes there";
                 Hint::new(with_url_of(self.ownership.service_of(table)))
                     .walpost("init --with-enqueue")
                     .text(", or let that role run the SQL from: ")
-                    .walpost(format!("config sql --with-enqueue --grant-to {}", role_argument(self.relay_role())))
+                    .walpost(format!("config sql --with-enqueue --grant-to {}", shell_word(self.relay_role())))
             } else if is_altered {
                 self.as_owner(self.ownership.service_of(table))
             } else {
@@ -351,7 +352,7 @@ impl<'a> Planner<'a> {
     /// Returns the hint to let an owner apply the plan.
     fn as_owner(&self, owner: Option<&str>) -> Hint {
         Hint::new(with_url_of(owner))
-            .walpost(format!("init --grant-to {}", role_argument(self.relay_role())))
+            .walpost(format!("init --grant-to {}", shell_word(self.relay_role())))
             .text(", with any other options that you gave. With --dry-run, this command prints the SQL instead")
     }
 }

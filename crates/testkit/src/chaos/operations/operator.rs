@@ -96,7 +96,7 @@ impl Round<'_> {
         self.relays[FIRST].topics.push(topic.clone());
         self.while_stopped(FIRST, |round| {
             round.relays[FIRST].walpost.configure(&config)?;
-            let init = round.perform(FIRST, "init --with-coverage", Manner::Foreground)?;
+            let init = round.perform(FIRST, "init --with-prune", Manner::Foreground)?;
             let deployment = &mut round.relays[FIRST];
             if init.is_some_and(|init| init.is_success()) {
                 deployment.config = config;
@@ -231,7 +231,7 @@ impl Round<'_> {
         let config = self.configurations.of_relay("second", &topic);
         let relay = self.relays.len();
         self.relays.push(Deployment::new(&self.options.program, "second", config, &topic)?);
-        let init = self.perform(relay, "init --with-coverage --older-rows leave", Manner::Foreground)?;
+        let init = self.perform(relay, "init --with-prune --older-rows leave", Manner::Foreground)?;
         if !init.is_some_and(|init| init.is_success()) {
             self.relays[relay].kinds.clear();
         }

@@ -189,7 +189,7 @@ impl<'a> Round<'a> {
 
     pub(super) fn init_line(&self) -> &'static str {
         match self.plan.shape.mode {
-            Mode::Wal => "init --with-coverage --older-rows leave",
+            Mode::Wal => "init --with-prune --older-rows leave",
             Mode::Poll => "init",
         }
     }
