@@ -2,11 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 use walpost_testkit::relay::Says as _;
-use walpost_testkit::servers::released_binary;
 
 use super::relocation::{catch_up, dump, ids_of, insert, restore, rig_with_outbox};
 use super::{fixtures, save_json};
-use crate::support::rig::{Rig, WALPOST};
+use crate::support::rig::Rig;
 
 const FILE: &str = "gap.json";
 
@@ -91,30 +90,13 @@ fn the_details_of_format_1_make_a_gap_a_warning() {
 }
 
 #[test]
-#[ignore = "slow: builds an earlier release"]
-fn version_0_4_0_takes_a_possible_gap_for_an_error_and_its_own_gaps_stay_errors() {
-    let release = released_binary("4442d590").unwrap();
-    let mut rig = rig_with_outbox();
+fn a_gap_that_version_0_4_0_has_written_again_is_an_error() {
+    let rig = rig_with_outbox();
     rig.init();
-    rig.sql("ALTER PUBLICATION compat SET (publish = '')");
-    insert(&rig, "missed", 1);
-    rig.sql("ALTER PUBLICATION compat SET (publish = 'insert')");
-    catch_up(&rig);
-
-    rig.walpost.set_program(&release);
-    catch_up(&rig);
-    rig.call(&["status"]).assert_said(10, &[GAP]);
-    rig.call(&["prune", "--older-than", "1ms", "--include-unproven", "--yes"]).assert_said(4, &["[prune_unproven]"]);
-    rig.call(&["prune", "--older-than", "published", "--yes"]).assert_said(0, &["removed 0 rows"]);
-    rig.walpost.set_program(&*WALPOST);
-    rig.call(&["check"]).assert_said(0, &[POSSIBLE_GAP]);
-
-    rig.walpost.set_program(&release);
-    rig.sql("ALTER PUBLICATION compat DROP TABLE outbox; ALTER PUBLICATION compat ADD TABLE outbox");
-    catch_up(&rig);
-    rig.walpost.set_program(&*WALPOST);
-    rig.call(&["status"]).assert_said(10, &[GAP]);
-    assert_eq!(ids_of(&rig.call(&["replay", "--gap", "--yes"])), [1]);
-    rig.walpost.set_program(&release);
-    assert!(!rig.call(&["status"]).output.says(GAP));
+    rig.sql(include_str!("../fixtures/formats/gap-1.sql"));
+    rig.sql(
+        r#"UPDATE walpost.publisher
+           SET observed = jsonb_set(observed, '{outbox public.outbox,skipped_since}', '"2027-01-02T03:04:05+00:00"')"#,
+    );
+    rig.call(&["check"]).assert_said(0, &[GAP]);
 }

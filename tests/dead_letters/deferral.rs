@@ -2,7 +2,6 @@
 
 mod added_outbox;
 mod newest;
-mod rollback;
 mod shared_topic;
 mod topics;
 mod webhook;

@@ -16,7 +16,6 @@
 //! it calls functions in the schema `walpost` that run as the owner.
 
 pub mod attachments;
-pub mod coverage;
 pub mod dormant;
 pub mod leaves;
 pub mod other_relays;

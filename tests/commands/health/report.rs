@@ -75,7 +75,7 @@ fn only_a_fresh_report_of_the_slots_own_reader_counts() {
         (&role, own, 0, 20, 9),
         (&role, own, 0, 0, 0),
     ] {
-        let in_locks = format!(
+        let report = format!(
             "SELECT pg_advisory_unlock_all();
              SELECT count(pg_advisory_lock_shared(x'77616c00'::int4 + number::int4 - 1, word))
              FROM pg_replication_slots, unnest(ARRAY[active_pid + {pid_offset}, 0, 65535, 0, 0, 0,
@@ -83,18 +83,11 @@ fn only_a_fresh_report_of_the_slots_own_reader_counts() {
              WHERE database = '{own}' AND NOT temporary;
              SELECT pg_sleep(0.5);"
         );
-        let of_version_1 = format!(
-            "SELECT set_config('application_name', format('walpost:1 %s ffffffffffff 0 0 %s', to_hex(active_pid + {pid_offset}),
-                 to_hex(extract(epoch FROM now() - '2000-01-01Z')::int8 - {age})), false), pg_sleep(0.5)
-             FROM pg_replication_slots WHERE database = '{own}' AND NOT temporary;"
-        );
         let client = walpost_testkit::servers::PostgresEndpoint::at(&server.url_for(user, None, database)).unwrap();
-        for report in [in_locks, of_version_1] {
-            std::thread::scope(|scope| {
-                scope.spawn(|| client.psql(database, &report.repeat(10)).unwrap());
-                assert_eq!(shop.call("wait --timeout 4s").code(), Some(code), "{user} {database} {report}");
-            });
-        }
+        std::thread::scope(|scope| {
+            scope.spawn(|| client.psql(database, &report.repeat(10)).unwrap());
+            assert_eq!(shop.call("wait --timeout 4s").code(), Some(code), "{user} {database} {report}");
+        });
     }
 }
 

@@ -87,7 +87,7 @@ impl Change {
 /// A gap of one outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
-    /// Its rows were committed at this time or later. Version 0.4.0 reads only this, and reports an error.
+    /// Its rows were committed at this time or later.
     pub since: Timestamp,
     /// Everything else.
     pub details: GapDetails,
@@ -152,26 +152,19 @@ impl Gap {
     }
 }
 
-/// A gap as it is stored. Version 0.4.0 changes its time, and leaves its details as they are.
+/// A gap as it is stored.
 #[derive(Debug, Clone)]
 pub struct StoredGap {
     /// See [`Gap::since`].
     pub since: Timestamp,
-    /// The details that were stored with that time.
+    /// `None` if a migration or an old release has recorded the gap.
     pub details: Option<GapDetails>,
-    /// When they were stored.
-    pub stored_at: Timestamp,
-    /// Whether version 0.4.0 has written the same time again. It does so at each start, and for a further gap.
-    pub is_rewritten: bool,
 }
 
 impl StoredGap {
-    /// Returns the gap, without details that may be outdated. A further gap of version 0.4.0 would have ended the period.
-    pub(super) fn trusted(&self, period: Option<&Period>) -> Gap {
-        let is_same_period = period.is_some_and(|period| period.since <= self.stored_at);
-        if let Some(details) = &self.details
-            && (!self.is_rewritten || is_same_period)
-        {
+    /// Returns the gap. One without details gets the worst that it can have.
+    pub(super) fn to_gap(&self, period: Option<&Period>) -> Gap {
+        if let Some(details) = &self.details {
             return Gap { since: self.since, details: details.clone() };
         }
         let noticed_at = period.map_or(self.since, |period| period.since.max(self.since));

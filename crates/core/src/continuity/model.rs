@@ -377,8 +377,7 @@ impl World {
             Write::StoreEntries(entries) => self.records.entries = Some(entries),
             Write::StoreDeletes(deletes) => self.records.deletes = deletes,
             Write::StoreGap { gap: Gap { since, details }, .. } => {
-                self.records.outboxes[0].gap =
-                    Some(StoredGap { since, details: Some(details), stored_at: now, is_rewritten: false });
+                self.records.outboxes[0].gap = Some(StoredGap { since, details: Some(details) });
             }
             Write::CloseGap(_) => self.records.outboxes.iter_mut().for_each(|record| record.gap = None),
             Write::BeginPeriod { table, setup, awaits_start, is_backfilled } => {

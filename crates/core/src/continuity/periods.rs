@@ -5,7 +5,6 @@
 
 use super::planner::Planner;
 use super::{Occasion, OutboxFacts, Period, Write, evidence};
-use crate::table::TableName;
 
 impl Planner<'_> {
     pub(super) fn keep_period(&mut self, outbox: &OutboxFacts) {
@@ -125,11 +124,5 @@ impl Planner<'_> {
         for period in self.records.periods.iter().flatten() {
             self.write(Write::EndPeriod(period.table.clone()));
         }
-    }
-
-    pub(super) fn replaces_period(&self, outbox: &TableName) -> bool {
-        let mut writes = self.plan.writes.iter();
-        writes
-            .any(|write| matches!(write, Write::BeginPeriod { table, .. } | Write::EndPeriod(table) if table == outbox))
     }
 }

@@ -53,7 +53,7 @@ fn recorded_gaps(records: &Records) -> BTreeMap<TableName, Gap> {
     for record in &records.outboxes {
         let table = &record.columns.table;
         if let Some(stored) = &record.gap {
-            gaps.insert(table.clone(), stored.trusted(records.period(table)));
+            gaps.insert(table.clone(), stored.to_gap(records.period(table)));
         }
     }
     gaps
@@ -369,8 +369,7 @@ impl<'a> Planner<'a> {
         let recorded = recorded_gaps(self.records);
         for (table, gap) in self.gaps.clone() {
             self.plan.gaps.extend(self.describe(&table));
-            // The details must not look older than a change of the period. See `StoredGap::trusted`.
-            if recorded.get(&table) != Some(&gap) || self.replaces_period(&table) {
+            if recorded.get(&table) != Some(&gap) {
                 self.write(Write::StoreGap { table, gap });
             }
         }

@@ -228,15 +228,6 @@ fn an_incomplete_reading_names_its_obstacle() {
 }
 
 #[test]
-fn a_warning_becomes_an_error_only_if_version_0_4_0_may_have_added_a_gap() {
-    let mut world = World::new().after(&[Inserts, Inserts, Relay]);
-    world.records.outboxes[0].gap.as_mut().unwrap().is_rewritten = true;
-    assert_eq!(world.gap().unwrap().gap.details.certainty, Certainty::Possible);
-    world.records.periods.as_mut().unwrap()[0].since = world.catalog().read_at.time;
-    assert_eq!(world.gap().unwrap().gap.details.certainty, Certainty::Probable);
-}
-
-#[test]
 fn a_skip_records_the_evidence_that_it_erases() {
     let world = World::new().after(&[Kill, Logging, Logging]);
     let writes = plan(&world.records, &world.catalog(), Occasion::Skip).writes;

@@ -145,21 +145,6 @@ async fn count(session: &Session, gap: &FillTable) -> Result<Counts, Error> {
     Ok(if gap.table.time == Time::Commit { scan.by_commit } else { scan.by_column })
 }
 
-/// Counts the rows since `since` that, in the table's order, follow a row with the same `key` and a greater value in
-/// the column `reference`.
-pub async fn reordered_rows(
-    session: &Session,
-    table: &Table,
-    key: &str,
-    reference: &str,
-    since: Timestamp,
-) -> Result<i64, Error> {
-    let mut gap = FillTable::new(table.clone(), since);
-    gap.columns.key = Some(key.to_owned());
-    gap.columns.reference = Some(reference.to_owned());
-    Ok(count(session, &gap).await?.contradicted)
-}
-
 /// Finds the rows that were committed since `since` although the column `time` holds an earlier time. Returns their
 /// number and the earliest such time.
 pub async fn backdated_rows(

@@ -26,7 +26,7 @@ pub enum RelayTable {
     DeadLetter,
     /// See [`backfill`](crate::backfill).
     Backfill,
-    /// See [`coverage`](crate::retention::coverage).
+    /// The periods in which a relay has followed each outbox without a break.
     Coverage,
     /// The leases of poll mode, and its instances.
     Leases,

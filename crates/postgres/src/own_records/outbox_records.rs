@@ -71,14 +71,15 @@ impl OutboxRecords<'_> {
             return Ok(Vec::new());
         }
         // A release that stores no profile is assumed to lack the tables that were added to its publication.
+        // Version 0.4.0 rewrote `skipped_since` for a further gap, and left the details of the first one. It spelled
+        // the time differently, so the details count only if their text of it is the same.
         let query = format!(
             "SELECT outbox.*, is_unlisted, EXISTS (SELECT FROM pg_publication_rel WHERE oid = membership) AS was_added,
                     CASE WHEN NOT profile ? '{DEFERS}' AND confirmed_flush_lsn > lsn THEN recorded_at END
                         AS ignored_since,
-                    (empty_at = recorded_at) IS TRUE AS was_empty, marker.stored_at,
-                    CASE WHEN marker.since::timestamptz = skipped_since AND marker.stored_at >= recorded_at
+                    (empty_at = recorded_at) IS TRUE AS was_empty,
+                    CASE WHEN marker.since = member.value ->> 'skipped_since' AND marker.stored_at >= recorded_at
                          THEN marker.details END AS details,
-                    marker.since IS DISTINCT FROM member.value ->> 'skipped_since' AS is_rewritten,
                     (is_unlisted AND active AND (profile -> '{DEFERS}')::bool IS NOT TRUE) IS TRUE AS is_being_skipped
              FROM walpost.publisher
              LEFT JOIN pg_replication_slots ON slot_name = $1::text
@@ -161,8 +162,7 @@ impl OutboxRecords<'_> {
 
     /// Returns the statement that stores a gap.
     ///
-    /// Version 0.4.0 reads and writes only `skipped_since`. The member `gap` repeats that text, which ends with `Z`. That
-    /// version ends it with `+00:00`, so the text shows whether it has written since.
+    /// The details repeat the text of `skipped_since`, which ties them to that gap.
     pub(crate) fn store_gap_sql(self, table: &TableName, gap: &Gap) -> String {
         let since = gap.since.to_rfc3339();
         let marker = serde_json::json!({ "version": GAP_VERSION, "since": since, "details": gap.details });
@@ -306,12 +306,7 @@ fn read(row: &Row) -> Result<OutboxRecord, Error> {
 fn read_gap(row: &Row) -> Result<Option<StoredGap>, Error> {
     let Some(since) = optional_time(row, "skipped_since")? else { return Ok(None) };
     let details: Option<&str> = field(row, "details")?;
-    Ok(Some(StoredGap {
-        since,
-        details: details.and_then(|json| serde_json::from_str(json).ok()),
-        stored_at: optional_time(row, "stored_at")?.unwrap_or(since),
-        is_rewritten: field(row, "is_rewritten")?,
-    }))
+    Ok(Some(StoredGap { since, details: details.and_then(|json| serde_json::from_str(json).ok()) }))
 }
 
 fn optional_time(row: &Row, column: &str) -> Result<Option<Timestamp>, Error> {

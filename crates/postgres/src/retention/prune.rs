@@ -3,25 +3,20 @@
 pub mod batch;
 pub mod expired;
 
-use walpost_core::continuity::{self, OutboxFacts};
 use walpost_core::rows::{Facts, Reason, State};
 use walpost_core::time::Timestamp;
 
-use super::coverage::Period;
 use super::event_id;
-use super::leaves::leaves;
 use super::other_relays::OtherRelay;
 use super::partitions::Partition;
-use super::proof::{Confirmed, Proof};
 use super::side_effects::SideEffects;
 use crate::bounds::Bounds;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Results, Session, field};
 use crate::own_records::history::deletes::PRUNE_LOCK;
-use crate::own_records::horizon;
 use crate::row_state::StateSql;
-use crate::snapshot::{Table, Time};
+use crate::snapshot::Table;
 use crate::xid;
 
 /// What a prune may remove.
@@ -92,24 +87,6 @@ pub struct Pruner<'a> {
 }
 
 impl<'a> Pruner<'a> {
-    /// Prepares the conditions.
-    pub async fn new(
-        session: &'a Session,
-        table: &'a Table,
-        period: &Period,
-        criteria: Criteria,
-    ) -> Result<Self, Error> {
-        let Period { setup, since, since_xid, had_rows, is_backfilled, awaits_start, .. } = period.clone();
-        let name = table.name.clone();
-        let outbox = OutboxFacts { leaves: leaves(session, &name).await?, ..OutboxFacts::missing(name.clone()) };
-        let period = continuity::Period { table: name, setup, since, since_xid, had_rows, is_backfilled, awaits_start };
-        let time = if criteria.has_time { table.time.clone() } else { Time::Commit };
-        let timed = Table { time, ..table.clone() };
-        let proof = Proof::of_ranges(session, &[], Some(&period), &outbox, &timed, &criteria.id_column, None).await?;
-        let horizon = horizon::widen(session, criteria.horizon).await?;
-        Ok(pruner(session, table, criteria, proof.state(Confirmed::before(horizon)), &[], None))
-    }
-
     /// Counts the expired rows of the table, or of one partition.
     pub async fn tally(&self, partition: Option<&Partition>) -> Result<Tally, Error> {
         let selections = match partition {

@@ -13,8 +13,6 @@
 //! until the stream reconnects too. When an open transaction has left a WAL record half flushed, the commands commit an
 //! empty transaction, so that the relay can pass it.
 
-mod version_1;
-
 use std::collections::VecDeque;
 
 use walpost_core::protocol::lsn::Lsn;
@@ -142,10 +140,7 @@ impl Report {
             let words: Vec<i64> = field(&row, "words")?;
             reports.extend(Self::parse(&words, field(&row, "active_pid")?, field(&row, "now")?));
         }
-        match reports.into_iter().max_by_key(|(number, _)| *number) {
-            Some((_, report)) => Ok(Some(report)),
-            None => version_1::read(session, slot).await,
-        }
+        Ok(reports.into_iter().max_by_key(|(number, _)| *number).map(|(_, report)| report))
     }
 
     /// Returns the words without the time, which the server appends.

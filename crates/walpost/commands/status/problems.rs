@@ -55,18 +55,16 @@ impl Problems {
         }
         let checked = self.0.len();
         for Reported { finding, is_rechecked, .. } in relay.list(List::Findings) {
-            let is_known = self.0[..checked].iter().any(|known| match is_rechecked {
-                Some(false) => known.finding.is_same_problem(finding),
-                _ => known.finding.code == finding.code,
+            let is_known = self.0[..checked].iter().any(|known| {
+                if *is_rechecked { known.finding.code == finding.code } else { known.finding.is_same_problem(finding) }
             });
             // This command has printed the warnings about its own configuration.
-            let is_printed = *is_rechecked == Some(true) && finding.severity == Severity::Note;
-            if is_known || is_printed || (*is_rechecked != Some(false) && RECHECKED.contains(&finding.code)) {
+            let is_printed = *is_rechecked && finding.severity == Severity::Note;
+            if is_known || is_printed || (*is_rechecked && RECHECKED.contains(&finding.code)) {
                 continue;
             }
             // The relay's result of a check can be a minute old, and this command has not found the same.
-            let highest =
-                if *is_rechecked == Some(false) || !has_run_all_checks { Severity::Error } else { Severity::Warning };
+            let highest = if *is_rechecked && has_run_all_checks { Severity::Warning } else { Severity::Error };
             self.add(Finding { severity: finding.severity.min(highest), ..finding.clone() });
         }
     }

@@ -8,7 +8,6 @@ use hyper::header::AUTHORIZATION;
 use serde_json::Value;
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_http::{Client, Error, Limits, Request, Response, TlsFiles, Uri};
 
@@ -46,8 +45,8 @@ pub(crate) enum Readiness {
 pub(crate) struct Reported {
     pub(crate) list: List,
     pub(crate) finding: Finding,
-    /// Whether `walpost status` has just looked for it itself. `None` for a relay that does not say so.
-    pub(crate) is_rechecked: Option<bool>,
+    /// Whether `walpost status` has just looked for it itself.
+    pub(crate) is_rechecked: bool,
 }
 
 impl Readiness {
@@ -124,32 +123,18 @@ pub(crate) async fn query(settings: &Settings) -> Readiness {
     if !is("relay", settings.name()) || !is("slot", settings.slot().as_str()) {
         return Readiness::Other { address };
     }
-    let details = details(&response).unwrap_or_else(|| details_of_earlier_release(&response));
+    let Some(details) = details(&response) else {
+        let reason = "this version of walpost cannot read the relay's response".to_owned();
+        return Readiness::Unreachable { address, reason };
+    };
     Readiness::Responded { address, response, details }
 }
 
 fn details(response: &Value) -> Option<Vec<Reported>> {
     let details: Vec<Detail> = serde_json::from_value(response["details"].clone()).ok()?;
-    let reported = |detail: Detail| Reported {
-        list: detail.list,
-        is_rechecked: Some(detail.rechecked),
-        finding: detail.into_finding(),
-    };
+    let reported =
+        |detail: Detail| Reported { list: detail.list, is_rechecked: detail.rechecked, finding: detail.into_finding() };
     Some(details.into_iter().map(reported).collect())
-}
-
-/// Reads the lists of a relay that sends its problems only as text.
-fn details_of_earlier_release(response: &Value) -> Vec<Reported> {
-    let mut details = Vec::new();
-    for (list, name) in [(List::Reasons, "reasons"), (List::Warnings, "warnings"), (List::Findings, "findings")] {
-        for entry in response[name].as_array().into_iter().flatten() {
-            let Some(message) = entry.as_str().or(entry["message"].as_str()) else { continue };
-            let severity = if entry["severity"] == "note" { Severity::Note } else { Severity::Warning };
-            let finding = Finding { severity, ..Finding::parse(codes::RELAY_REPORTS, "", message) };
-            details.push(Reported { list, finding, is_rechecked: None });
-        }
-    }
-    details
 }
 
 /// Returns the address at which a local client can reach `listen`, or `None` if the operating system picks the port.

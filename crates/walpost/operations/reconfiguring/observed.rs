@@ -11,7 +11,6 @@ use super::publisher::source;
 use crate::config::Settings;
 
 // These names are part of a stored format.
-const FIRST_PENDING: &str = "first_pending";
 pub(in crate::operations) const UPDATES: &str = "updates_1";
 pub(in crate::operations) const REDACTIONS: &str = "redactions_1";
 
@@ -36,12 +35,4 @@ pub(in crate::operations) async fn store(
 pub(in crate::operations) fn reset_statement(settings: &Settings, name: &str) -> String {
     let source = quote_literal(&source(settings));
     format!("UPDATE walpost.publisher SET observed = observed - '{name}' WHERE source = {source}")
-}
-
-/// Returns a text that changes while a relay of version 0.2.0 works its way through one transaction.
-pub(in crate::operations) async fn first_pending(
-    sql: &sql::Session,
-    settings: &Settings,
-) -> Result<Option<String>, PostgresError> {
-    load(sql, settings, FIRST_PENDING).await
 }

@@ -92,10 +92,7 @@ impl Changes {
         let name = name.to_string();
         let unexplained =
             self.deletes() - deletes::explained_deletes(sql, &name, self.table.id, self.deletes()).await?;
-        if unexplained <= 0 || deletes::has_unrecorded_prune(sql, &name, self.table.id).await? {
-            return Ok(0);
-        }
-        Ok(unexplained.unsigned_abs())
+        Ok(u64::try_from(unexplained).unwrap_or(0))
     }
 
     /// Returns the transaction since which no row was updated.

@@ -172,22 +172,6 @@ async fn counts_without_counters(session: &Session, is_promoted: bool) -> Result
     Ok(condition)
 }
 
-/// Returns whether the `walpost prune` of an earlier release is removing rows of a table. Its entry gets its count only
-/// at the end. That of a killed prune never does, but it is older than the session that has the lock.
-///
-/// # Errors
-/// The audit trail cannot be read.
-pub async fn has_unrecorded_prune(session: &Session, table: &str, oid: u32) -> Result<bool, Error> {
-    let query = format!(
-        "SELECT EXISTS (
-             SELECT FROM walpost.history, (SELECT pid FROM {}) AS holder JOIN pg_stat_activity USING (pid)
-             WHERE operation = 'prune' AND starts_with(subject, $2 || ', ') AND events IS NULL
-               AND (backend_start <= started_at) IS NOT FALSE)",
-        prune_locks()
-    );
-    session.query_value(&query, &[&oid, &table]).await
-}
-
 /// Returns the `FROM` list and the condition for the lock that a prune of the table with the OID `$1` holds.
 fn prune_locks() -> String {
     format!(

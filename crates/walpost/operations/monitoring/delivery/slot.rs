@@ -1,7 +1,7 @@
 //! Finds the oldest unsettled event in the relay's slot.
 //!
 //! The slot's position alone does not show it, because an idle relay confirms WAL without events only every few minutes.
-//! A connected relay reports it. For a stopped, frozen or older relay, and for one that receives nothing, a temporary
+//! A connected relay reports it. For a stopped or frozen relay, and for one that receives nothing, a temporary
 //! copy of the slot is decoded up to its first event, and again only after the relay has confirmed that event.
 
 use std::time::Duration;
@@ -28,7 +28,7 @@ use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
 use crate::operations::monitoring::slot_copy;
-use crate::operations::reconfiguring::{observed, switch};
+use crate::operations::reconfiguring::switch;
 use crate::operations::recovering::backfill;
 use crate::operations::recovering::lost_slot::unfinished;
 use crate::operations::rows::coverage;
@@ -59,16 +59,9 @@ pub(super) struct SlotWatch {
     reported_at: Instant,
     /// The position before which all events are settled, and when it last moved.
     settled: Option<(Lsn, Instant)>,
-    progress: Option<Progress>,
-    search: Option<Search>,
-}
-
-/// What advances while the slot cannot.
-#[derive(PartialEq, Eq)]
-struct Progress {
-    first_pending: Option<String>,
-    /// The rows that the unfinished backfills have published.
+    /// The rows that the unfinished backfills had published at the last look. They advance while the slot cannot.
     backfilled_rows: Option<u64>,
+    search: Option<Search>,
 }
 
 enum Search {
@@ -85,7 +78,7 @@ impl SlotWatch {
             report: None,
             reported_at: Instant::now(),
             settled: None,
-            progress: None,
+            backfilled_rows: None,
             search: None,
         })
     }
@@ -114,13 +107,13 @@ impl SlotWatch {
         let report = if own.is_none() { Report::read(sql, settings.slot()).await? } else { None };
         let confirmed = usage.slot.as_ref().and_then(|slot| slot.confirmed);
         let settled = confirmed.max(own).unwrap_or(Lsn::INVALID).max(checkpoint);
+        let is_first_look = self.settled.is_none();
         let has_moved = self.settled.is_some_and(|(before, _)| settled > before);
         let moved_at = self.settled.filter(|_| !has_moved).map_or_else(Instant::now, |(_, at)| at);
         self.settled = Some((settled, moved_at));
 
-        let progress = Progress { first_pending: observed::first_pending(sql, settings).await?, backfilled_rows };
-        let has_progressed = self.progress.as_ref().is_some_and(|before| *before != progress);
-        self.progress = Some(progress);
+        let has_progressed = !is_first_look && self.backfilled_rows != backfilled_rows;
+        self.backfilled_rows = backfilled_rows;
         // An idle checkpoint moves the slot up to an event that is stuck.
         let is_at_same_event = matches!(&self.search, Some(Search::Found { begin, .. }) if begin.final_lsn >= settled);
         let has_advanced =
