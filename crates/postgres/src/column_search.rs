@@ -11,7 +11,8 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field, table_name};
 use crate::json_fields;
-use crate::own_records::erased::{hash_sql, may_read};
+use crate::objects::RelayTable;
+use crate::own_records::erased::hash_sql;
 use crate::snapshot::comparison::Comparison;
 
 /// The most tables and partitions that one statement reads. It locks them and their indexes, and all sessions share
@@ -114,10 +115,11 @@ impl ColumnSearch {
     /// Returns the tables that have a record of an erasure or a drop with this event ID.
     pub async fn tables_with_record(&self, session: &Session, id: &str) -> Result<BTreeSet<TableName>, Error> {
         let mut tables = BTreeSet::new();
-        for records in ["erased", "dropped"] {
-            if may_read(session, records).await? != Some(true) {
+        for records in [RelayTable::Erased, RelayTable::Dropped] {
+            if !records.is_readable(session).await? {
                 continue;
             }
+            let records = records.name();
             let query = format!(
                 "SELECT DISTINCT outbox, outbox_schema, outbox_table FROM walpost.{records} WHERE id_sha256 = {}",
                 hash_sql("left($1, 100)")

@@ -9,6 +9,8 @@ mod listing;
 mod origin;
 mod records;
 
+use std::collections::BTreeMap;
+
 pub use apply::Applied;
 pub use backlog::backlog;
 pub use catalog::{
@@ -21,10 +23,11 @@ pub use origin::{is_slot_read, oldest_row_xid, origin};
 pub use records::{RecordStore, Stored, stored_periods};
 
 use crate::admin::recorded_sql::ENTRIES;
+use crate::own_records::observation::Observation;
 pub use crate::retention::stored_ranges::stored_ranges;
 
 /// The format version of a period and of a range. A row of another version proves nothing.
 const FORMAT_VERSION: i32 = 1;
 
-/// A member of `observed` in `walpost.publisher`. Its name is part of a stored format.
-const DELETES: &str = "deletes_1";
+/// See [`Records::deletes`](walpost_core::continuity::Records::deletes).
+const DELETES: Observation<BTreeMap<String, i64>> = Observation::new("deletes_1");

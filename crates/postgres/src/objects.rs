@@ -13,6 +13,7 @@ use walpost_core::table::TableName;
 pub use self::functions::Functions;
 pub use self::tables::RelayTable;
 use crate::client::identifier::SlotName;
+pub use crate::client::sql::TableAccess;
 
 /// Starts each file in `migrations/`, so that it runs by itself.
 const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";

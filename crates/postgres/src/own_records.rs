@@ -5,6 +5,7 @@ pub mod dropped;
 pub mod erased;
 pub mod history;
 pub mod horizon;
+pub mod observation;
 pub mod origin;
 pub mod outbox_records;
 pub mod publisher;

@@ -3,7 +3,7 @@
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::time::Timestamp;
-use walpost_postgres::admin::inspect;
+use walpost_postgres::objects::RelayTable;
 use walpost_postgres::own_records::history::{self, Entry};
 
 use super::counted;
@@ -43,7 +43,7 @@ pub(crate) async fn history(settings: Settings, options: History) -> Outcome {
 
 async fn read(settings: &Settings, options: &History) -> Result<Vec<Entry>, SetupError> {
     let sql = connect(settings.connection()).await?;
-    if inspect::may_write(&sql, "history").await?.is_none() {
+    if !RelayTable::History.exists(&sql).await? {
         let failure = Problem::new(codes::SUPPORT_TABLE_MISSING, "this database has no audit trail")
             .cause("the table walpost.history does not exist")
             .hint(support::remedy(&sql).await?);

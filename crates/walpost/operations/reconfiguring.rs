@@ -4,7 +4,6 @@ pub(crate) mod added_outboxes;
 pub(crate) mod change;
 pub(crate) mod confirmation;
 pub(crate) mod destination;
-pub(crate) mod observed;
 pub(crate) mod orphaned_dlq;
 pub(crate) mod partitions;
 pub(crate) mod profile;

@@ -13,6 +13,7 @@ mod server;
 pub mod table;
 pub mod unique_indexes;
 
+pub use crate::client::sql::OwnTable;
 pub use crate::wal::slot::slot_state;
 use futures_util::future::try_join_all;
 pub use insert_path::{InsertPath, insert_paths};
@@ -23,8 +24,8 @@ pub use publication::{publications_around, publications_limited_to};
 pub(crate) use server::read_server;
 pub use server::{Role, Server, encoding, is_walsender_busy, role, server_state, verified_role, version};
 pub use table::{
-    InspectedTable, OwnTable, Table, TableColumn, all_tables, count_rows, has_rows, inspect_table, may_add_own_table,
-    may_write, missing_tables,
+    InspectedTable, Table, TableColumn, all_tables, count_rows, has_rows, inspect_table, may_add_own_table,
+    missing_tables,
 };
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;

@@ -1,10 +1,9 @@
 //! Finds and deletes the progress that one relay has stored in its database.
 
-use super::inspect;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
-use crate::client::sql::Session;
-use crate::objects::RelayTable;
+use crate::client::sql::{Session, TO_READ};
+use crate::objects::{RelayTable, TableAccess};
 
 /// The tables in which WAL mode stores its progress under the relay's name.
 const OF_RELAY: [&str; 7] = ["backfill", "coverage", "coverage_range", "horizon", "origin", "statistics", "checkpoint"];
@@ -62,7 +61,7 @@ impl Removal<'_> {
         let mut statements = String::new();
         for (table, column, value) in places {
             let rows = format!("FROM walpost.{table} WHERE {column} = {}", quote_literal(value));
-            if inspect::may_write(self.session, table).await?.is_some()
+            if self.session.table_access(table, TO_READ).await? != TableAccess::Missing
                 && self.session.query_value(&format!("SELECT EXISTS (SELECT {rows})"), &[]).await?
             {
                 statements += &format!("DELETE {rows};");
@@ -80,7 +79,7 @@ impl Removal<'_> {
     pub async fn drop_dead_letters(&self) -> Result<(), Error> {
         let update = "UPDATE walpost.dead_letter SET state = 'dropped', ended_at = now()
                       WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')";
-        if inspect::may_write(self.session, "dead_letter").await? == Some(true) {
+        if RelayTable::DeadLetter.is_usable(self.session).await? {
             self.session.query(update, &[&self.relay]).await?;
         }
         Ok(())

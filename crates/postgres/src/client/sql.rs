@@ -19,6 +19,7 @@ mod backend;
 mod client_check;
 mod facts;
 mod gate;
+mod own_tables;
 mod plans;
 pub(super) mod pooled;
 mod settings;
@@ -41,6 +42,8 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 
 pub(crate) use self::client_check::FINISH_WITHOUT_CLIENT;
+pub use self::own_tables::{OwnTable, TableAccess};
+pub(crate) use self::own_tables::{TO_READ, TO_WRITE};
 pub(crate) use self::plans::abandon_plans;
 pub(crate) use self::pooled::TextRow;
 use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
@@ -81,6 +84,7 @@ pub struct Session {
     plans: Mutex<plans::Plans>,
     /// `None` unless the session [keeps facts](Session::keep_facts).
     facts: Mutex<Option<facts::Facts>>,
+    own_tables: Mutex<own_tables::OwnTables>,
     /// When the last statement ended, and so when the server began the next one in its queue.
     answered_at: Mutex<Instant>,
     is_observer: bool,
@@ -168,6 +172,7 @@ impl Session {
             prepared: Mutex::default(),
             plans: Mutex::default(),
             facts: Mutex::default(),
+            own_tables: Mutex::default(),
             answered_at: Mutex::new(Instant::now()),
             is_observer: false,
         };
@@ -364,7 +369,7 @@ impl Session {
             // If this fails, the result is still valid. The session has either ended or keeps the longer timeout.
             let _ = self.execute_batch(&set(self.statement_timeout)).await;
         }
-        result
+        result.inspect_err(|error| self.forget_own_tables_after(error))
     }
 
     /// Checks that the session responds within `after`. It sends an empty query, which no lock can block.
@@ -393,7 +398,8 @@ impl Session {
             match outcome {
                 Ok(result) => {
                     *answered_at = Instant::now();
-                    return result.map_err(|error| Error::from_sql(error, Phase::Query));
+                    let result = result.map_err(|error| Error::from_sql(error, Phase::Query));
+                    return result.inspect_err(|error| self.forget_own_tables_after(error));
                 }
                 // The statement was queued behind others.
                 Err(_) if *answered_at > started_at => started_at = *answered_at,
@@ -445,6 +451,8 @@ impl Session {
         statements: impl IntoIterator<Item = (&'a str, Option<Duration>)>,
     ) -> Result<(), Error> {
         self.require_own_backend("the set-up of WAL mode")?;
+        // The statements may change the owners of tables. Nothing else can use the session until they end.
+        self.forget_own_tables();
         let ours = self.statement_timeout;
         let after = |limit: Option<Duration>| limit.unwrap_or(ours).saturating_add(RESPONSE_GRACE);
         let transaction = within(after(None), self.client.transaction()).await?;

@@ -1,6 +1,5 @@
 //! Applies the writes of a plan in one transaction.
 
-use serde::Serialize;
 use walpost_core::continuity::{Range, Write};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -62,8 +61,8 @@ impl RecordStore<'_> {
     fn statement(self, write: &Write) -> Option<String> {
         let statement = match write {
             Write::AddRecord(_) => return None,
-            Write::StoreEntries(entries) => self.observe(ENTRIES, entries),
-            Write::StoreDeletes(deletes) => self.observe(DELETES, deletes),
+            Write::StoreEntries(entries) => self.observe(&ENTRIES.literal(entries)),
+            Write::StoreDeletes(deletes) => self.observe(&DELETES.literal(deletes)),
             Write::StoreGap { table, gap } => self.outboxes().store_gap_sql(table, gap),
             Write::CloseGap(table) => self.outboxes().close_gap_sql(table),
             Write::BeginPeriod { table, setup, awaits_start, is_backfilled } => format!(
@@ -108,8 +107,7 @@ impl RecordStore<'_> {
         Some(statement)
     }
 
-    fn observe(self, name: &str, value: &impl Serialize) -> String {
-        let member = quote_literal(&serde_json::json!({ name: value }).to_string());
+    fn observe(self, member: &str) -> String {
         format!(
             "UPDATE walpost.publisher SET observed = observed || {member}::jsonb WHERE source = 'slot {}'",
             self.slot

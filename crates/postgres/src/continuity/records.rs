@@ -1,6 +1,5 @@
 //! Reads a relay's periods, ranges, publication entries and outbox records.
 
-use serde::de::DeserializeOwned;
 use tokio_postgres::Row;
 use walpost_core::continuity::{Entries, Period, Records};
 
@@ -55,9 +54,10 @@ impl<'a> RecordStore<'a> {
         };
         let version = self.version_sql(&observed).await?;
         let query = format!(
-            "SELECT {version} AS version, observed IS NOT NULL AS has_row,
-                    observed ->> '{ENTRIES}' AS entries, observed ->> '{DELETES}' AS deletes
-             FROM (SELECT {observed} AS observed) AS publisher"
+            "SELECT {version} AS version, observed IS NOT NULL AS has_row, {}, {}
+             FROM (SELECT {observed} AS observed) AS publisher",
+            ENTRIES.column(),
+            DELETES.column()
         );
         // The version comes first, so that it reveals a write between the other reads.
         let (row, periods, ranges, outboxes) = tokio::try_join!(biased; session.query_one(&query, &[]), stored_periods(session, relay), stored_ranges(session, relay), self.outboxes().load())?;
@@ -65,8 +65,8 @@ impl<'a> RecordStore<'a> {
             periods,
             ranges,
             outboxes,
-            entries: json(&row, "entries")?,
-            deletes: json(&row, "deletes")?.unwrap_or_default(),
+            entries: ENTRIES.read(&row)?,
+            deletes: DELETES.read(&row)?.unwrap_or_default(),
             ..Records::default()
         };
         let is_unchanged = format!("{version} = {}", field::<i64>(&row, "version")?);
@@ -80,7 +80,7 @@ impl<'a> RecordStore<'a> {
 
     /// Returns the stored entries, without the other records.
     pub async fn entries(self) -> Result<Option<Entries>, Error> {
-        publisher::observed(self.session, &publisher::slot_source(self.slot), ENTRIES).await
+        ENTRIES.load(self.session, &publisher::slot_source(self.slot)).await
     }
 
     /// Returns whether a relay has started with the slot, or setup has stored the entries for it.
@@ -128,10 +128,6 @@ pub async fn stored_periods(session: &Session, relay: &str) -> Result<Option<Vec
     }
     let rows = session.query_prepared(PERIODS, &[&relay, &FORMAT_VERSION]).await?;
     rows.iter().map(period).collect::<Result<_, _>>().map(Some)
-}
-
-fn json<T: DeserializeOwned>(row: &Row, column: &str) -> Result<Option<T>, Error> {
-    Ok(field::<Option<&str>>(row, column)?.and_then(|text| serde_json::from_str(text).ok()))
 }
 
 fn period(row: &Row) -> Result<Period, Error> {

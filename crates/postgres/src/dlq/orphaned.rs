@@ -7,6 +7,7 @@
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
+use crate::objects::RelayTable;
 
 const NAMES: &str = "
 SELECT relay FROM walpost.checkpoint WHERE relay <> $1 AND slot = $2 AND database = current_database()
@@ -20,7 +21,7 @@ SELECT count(*) AS entries FROM walpost.dead_letter WHERE relay = $1 AND state I
 /// first. The list is empty if the checkpoint table does not exist.
 pub async fn names(session: &Session, relay: &str, slot: &SlotName) -> Result<Vec<String>, Error> {
     // A failed query would be in the server's log.
-    if crate::admin::inspect::may_write(session, "checkpoint").await?.is_none() {
+    if !RelayTable::Checkpoint.exists(session).await? {
         return Ok(Vec::new());
     }
     let rows = or_empty(session.query(NAMES, &[&relay, &slot.as_str()]).await)?;

@@ -19,7 +19,7 @@ use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 use crate::objects::RelayTable;
-use crate::own_records::erased::{hash, hash_sql, is_of_table, may_read};
+use crate::own_records::erased::{hash, hash_sql, is_of_table};
 use crate::snapshot::Table;
 use crate::xid;
 
@@ -117,7 +117,7 @@ impl Owner {
 
     /// Returns the hashed IDs that have a record, in any table.
     pub async fn recorded(&self, session: &Session) -> Result<Recorded, Error> {
-        if may_read(session, "dropped").await? != Some(true) {
+        if !RelayTable::Dropped.is_readable(session).await? {
             return Ok(Recorded::default());
         }
         let query = format!("SELECT id_sha256 FROM walpost.dropped WHERE {}", self.condition());
@@ -167,7 +167,7 @@ impl Drops {
     ) -> Result<Option<Self>, Error> {
         let selection = format!("{} AND {}", owner.condition(), is_of_table("dropped", table));
         let any = format!("SELECT FROM walpost.dropped WHERE {selection} LIMIT 1");
-        if may_read(session, "dropped").await? != Some(true) || session.query(&any, &[]).await?.is_empty() {
+        if !RelayTable::Dropped.is_readable(session).await? || session.query(&any, &[]).await?.is_empty() {
             return Ok(None);
         }
         let has_time = time.map_or("NULL::bool".to_owned(), |name| {

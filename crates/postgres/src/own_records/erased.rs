@@ -10,7 +10,6 @@ use walpost_core::position::{Identity, SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
 
-use crate::admin::inspect::table::own_table;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field, lsn};
@@ -43,7 +42,7 @@ pub struct ErasedIds(BTreeSet<Vec<u8>>);
 impl ErasedIds {
     /// Reads the hashes. There are none if the role cannot read the table.
     pub async fn load(session: &Session, table: &Table) -> Result<Self, Error> {
-        if may_read(session, "erased").await? != Some(true) {
+        if !RelayTable::Erased.is_readable(session).await? {
             return Ok(Self::default());
         }
         let rows = session.query(&hashes_of(table), &[]).await?;
@@ -63,15 +62,9 @@ impl ErasedIds {
     }
 }
 
-/// Returns whether the role may read a table in the schema `walpost`, or `None` if it does not exist.
-pub async fn may_read(session: &Session, table: &str) -> Result<Option<bool>, Error> {
-    let table = own_table(session, table, &["SELECT"]).await?;
-    Ok(table.map(|table| table.is_reachable && table.is_writable))
-}
-
 /// Returns the number of erased events that the role can see.
 pub async fn count(session: &Session) -> Result<i64, Error> {
-    if may_read(session, "erased").await? != Some(true) {
+    if !RelayTable::Erased.is_readable(session).await? {
         return Ok(0);
     }
     session.query_value("SELECT count(*) FROM walpost.erased", &[]).await
@@ -123,7 +116,7 @@ pub async fn in_stream(
     server: &ServerState,
     position: Lsn,
 ) -> Result<Vec<Identity>, Error> {
-    if may_read(session, "erased").await? != Some(true) {
+    if !RelayTable::Erased.is_readable(session).await? {
         return Ok(Vec::new());
     }
     identities(session, IN_STREAM, relay, server, position).await
@@ -167,7 +160,7 @@ pub async fn condition(session: &Session, table: &Table, id_column: &str) -> Res
     let hashes = hashes_of(table);
     // The first test saves hashing the IDs of a table that has no erased event.
     let condition = format!("(EXISTS ({hashes}) AND {} IN ({hashes}))", hash_sql(&event_id(id_column)));
-    Ok((may_read(session, "erased").await? == Some(true)).then_some(condition))
+    Ok(RelayTable::Erased.is_readable(session).await?.then_some(condition))
 }
 
 /// Gives the records of erasures and drops the current names of their tables, which a later restore needs.

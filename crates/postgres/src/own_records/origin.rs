@@ -11,7 +11,6 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::startup::ServerState;
 
-use crate::admin::inspect;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::server_time::ServerTime;
@@ -29,13 +28,13 @@ WHERE (relay, format_version) = ($1, $2)
 
 /// What makes each table's rows of a relay prove nothing. The ranges stay, because they show other relays that this one
 /// needs the table's rows.
-const DISCARD: [(&str, &str); 5] = [
-    ("horizon", "DELETE FROM walpost.horizon"),
-    ("coverage", "DELETE FROM walpost.coverage"),
+const DISCARD: [(RelayTable, &str); 5] = [
+    (RelayTable::Horizon, "DELETE FROM walpost.horizon"),
+    (RelayTable::Coverage, "DELETE FROM walpost.coverage"),
     // This is `ANOTHER_SERVER`.
-    ("coverage_range", "UPDATE walpost.coverage_range SET scope = 'another server'"),
-    ("statistics", "DELETE FROM walpost.statistics"),
-    ("dropped", "UPDATE walpost.dropped SET next_xid = 0"),
+    (RelayTable::CoverageRange, "UPDATE walpost.coverage_range SET scope = 'another server'"),
+    (RelayTable::Statistics, "DELETE FROM walpost.statistics"),
+    (RelayTable::Dropped, "UPDATE walpost.dropped SET next_xid = 0"),
 ];
 
 /// Returns whether the relay recorded its transaction IDs in this server's history, or `None` if nothing says where.
@@ -123,7 +122,7 @@ pub async fn first_recorded(session: &Session, relay: &str) -> Result<Option<Tim
 pub async fn discard(session: &Session, relay: &str) -> Result<(), Error> {
     let mut statements = vec![BACKGROUND_WRITE.to_owned()];
     for (table, statement) in DISCARD {
-        if inspect::may_write(session, table).await? == Some(true) {
+        if table.is_usable(session).await? {
             statements.push(format!("{statement} WHERE relay = {}", quote_literal(relay)));
         }
     }

@@ -1,7 +1,5 @@
 //! Stores in `walpost.publisher` how each slot or polled table was last published.
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio_postgres::Row;
 
 use crate::client::error::Error;
@@ -115,60 +113,6 @@ pub async fn relay_of(session: &Session, source: &str) -> Result<Option<String>,
     Ok(first(session, &format!("source = {}", quote_literal(source))).await?.map(|publisher| publisher.relay))
 }
 
-/// Returns what the relay of a source has observed under this name, if that is stored and readable.
-pub async fn observed<T: DeserializeOwned>(session: &Session, source: &str, name: &str) -> Result<Option<T>, Error> {
-    if !RelayTable::Publisher.is_usable(session).await? {
-        return Ok(None);
-    }
-    let query = "SELECT (observed -> $2::text)::text FROM walpost.publisher WHERE source = $1 AND observed ? $2::text";
-    let Some(row) = session.query(query, &[&source, &name]).await?.pop() else { return Ok(None) };
-    Ok(serde_json::from_str(field(&row, 0)?).ok())
-}
-
-/// Stores an observation, unless the relay has no record, or the record already has it.
-///
-/// # Errors
-/// The session has ended, or the table is locked.
-pub async fn observe(session: &Session, source: &str, name: &str, value: &impl Serialize) -> Result<(), Error> {
-    let member = quote_literal(&serde_json::json!({ name: value }).to_string());
-    let source = quote_literal(source);
-    let update = format!(
-        "UPDATE walpost.publisher SET observed = observed || member FROM CAST({member} AS jsonb) AS member
-         WHERE source = {source} AND observed <> observed || member"
-    );
-    write(session, &update).await
-}
-
-/// Changes one count in an observation that has several. Returns `false` if the stored count is not `before`.
-///
-/// # Errors
-/// The session has ended, or the table is locked.
-pub async fn replace_count(
-    session: &Session,
-    source: &str,
-    name: &str,
-    key: &str,
-    before: Option<usize>,
-    count: usize,
-) -> Result<bool, Error> {
-    if !RelayTable::Publisher.is_usable(session).await? {
-        return Ok(false);
-    }
-    let name = quote_literal(name);
-    let key = quote_literal(key);
-    let update = format!(
-        "{BACKGROUND_WRITE};
-         UPDATE walpost.publisher
-         SET observed = observed
-             || jsonb_build_object({name}, coalesce(observed -> {name}, '{{}}') || jsonb_build_object({key}, {count}))
-         WHERE source = {} AND observed -> {name} ->> {key} IS NOT DISTINCT FROM {}
-         RETURNING true",
-        quote_literal(source),
-        before.map_or("NULL".to_owned(), |before| format!("'{before}'")),
-    );
-    Ok(!session.text_rows(&update).await?.is_empty())
-}
-
 /// Starts the name of the observation by which an instance shows that it has not stopped cleanly. It is part of a stored
 /// format. Each instance has its own, because one that stops clears it only after its successor has set another.
 const RUNNING: &str = "running_1 ";
@@ -251,7 +195,8 @@ async fn first(session: &Session, condition: &str) -> Result<Option<Publisher>, 
     session.query(&query, &[]).await?.first().map(Publisher::read).transpose()
 }
 
-async fn write(session: &Session, statement: &str) -> Result<(), Error> {
+/// Runs a statement in the background, unless the role cannot use the table.
+pub(super) async fn write(session: &Session, statement: &str) -> Result<(), Error> {
     if !RelayTable::Publisher.is_usable(session).await? {
         return Ok(());
     }

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::admin::inspect;
 use crate::admin::repair::Outbox;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
@@ -165,10 +164,12 @@ pub async fn delay(session: &Session) -> Result<Duration, Error> {
 /// Returns the time and the transaction at which a relay without a record began to follow its outboxes.
 async fn first_coverage(session: &Session, relay: &str) -> Result<Option<(i64, i64)>, Error> {
     let mut starts = Vec::new();
-    for (table, time, xid) in [("coverage", "since", "since_xid"), ("coverage_range", "began_at", "period_xid")] {
-        if inspect::may_write(session, table).await? != Some(true) {
+    let places = [(RelayTable::Coverage, "since", "since_xid"), (RelayTable::CoverageRange, "began_at", "period_xid")];
+    for (table, time, xid) in places {
+        if !table.is_usable(session).await? {
             continue;
         }
+        let table = table.name();
         let query = format!("SELECT {time}, {xid} FROM walpost.{table} WHERE relay = $1 ORDER BY 2, 1 LIMIT 1");
         if let Some(row) = session.query(&query, &[&relay]).await?.first() {
             starts.push((field::<ServerTime>(row, time)?.0.postgres_micros(), field(row, xid)?));

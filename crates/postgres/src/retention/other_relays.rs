@@ -8,13 +8,12 @@ use walpost_core::wal::startup::ServerState;
 use super::event_id;
 use super::range::Ranges;
 use super::stored_ranges::stored_ranges;
-use crate::admin::inspect;
 use crate::catalog_sql::published_among;
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, TO_WRITE, field};
 use crate::dlq::text;
-use crate::objects::RelayTable;
+use crate::objects::{RelayTable, TableAccess};
 use crate::own_records::statistics::Statistics;
 use crate::own_records::{horizon, origin};
 use crate::snapshot::Table;
@@ -122,10 +121,10 @@ async fn released_xid(
 /// Returns the event IDs of the table's open dead letters in `walpost.dead_letter`, of any relay. Returns `None` if
 /// the role cannot read them.
 pub async fn open_event_ids(session: &Session, table: &TableName, id: u32) -> Result<Option<Vec<String>>, Error> {
-    match inspect::may_write(session, "dead_letter").await? {
-        None => return Ok(Some(Vec::new())),
-        Some(false) => return Ok(None),
-        Some(true) => {}
+    match RelayTable::DeadLetter.access(session).await? {
+        TableAccess::Missing => return Ok(Some(Vec::new())),
+        TableAccess::Denied => return Ok(None),
+        TableAccess::Granted => {}
     }
     let mut ids = Vec::new();
     for row in session.query(OPEN_EVENT_IDS, &[&table.schema, &table.table, &id]).await? {
@@ -138,10 +137,10 @@ pub async fn open_event_ids(session: &Session, table: &TableName, id: u32) -> Re
 /// Returns the relays that have started a backfill of this table and not finished it, or `None` if the role cannot read
 /// them.
 pub async fn backfilling_relays(session: &Session, table: &TableName) -> Result<Option<Vec<String>>, Error> {
-    match inspect::may_write(session, "backfill").await? {
-        None => return Ok(Some(Vec::new())),
-        Some(false) => return Ok(None),
-        Some(true) => {}
+    match RelayTable::Backfill.access(session).await? {
+        TableAccess::Missing => return Ok(Some(Vec::new())),
+        TableAccess::Denied => return Ok(None),
+        TableAccess::Granted => {}
     }
     let rows = session.query(UNFINISHED_BACKFILLS, &[&table.schema, &table.table]).await?;
     rows.iter().map(|row| field(row, "relay")).collect::<Result<_, _>>().map(Some)
@@ -160,7 +159,7 @@ pub async fn is_in_a_publication(session: &Session, table: &TableName) -> Result
 
 /// Returns whether a relay is polling this table.
 pub async fn has_live_pollers(session: &Session, table: &TableName) -> Result<bool, Error> {
-    if inspect::may_write(session, "poller").await? != Some(true) {
+    if session.table_access("poller", TO_WRITE).await? != TableAccess::Granted {
         return Ok(false);
     }
     let query = "SELECT EXISTS (SELECT FROM walpost.poller WHERE outbox = $1 AND expires_at > now())";

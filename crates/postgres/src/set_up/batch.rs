@@ -97,7 +97,9 @@ impl Batch {
              {sql}",
             session.local_settings()
         );
-        session.execute_batch(&statements).await
+        session.execute_batch(&statements).await?;
+        session.forget_own_tables();
+        Ok(())
     }
 
     /// Returns the statements that lock an existing table, if it changes one in a transaction.

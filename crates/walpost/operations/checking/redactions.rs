@@ -13,15 +13,18 @@ use walpost_core::problem::hint::Hint;
 use walpost_events::redact::matches::{MAX_KINDS, Matches, Streaks};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
+use walpost_postgres::own_records::observation::Observation;
 
 use crate::config::Settings;
-use crate::operations::reconfiguring::observed::{self, REDACTIONS};
+use crate::operations::reconfiguring::publisher::source;
 
 /// How long the last write may delay the exit.
 const LIMIT: Duration = Duration::from_secs(2);
 
 /// The streaks of each outbox, by its [`key`].
 type Stored = BTreeMap<String, Streaks>;
+
+const REDACTIONS: Observation<Stored> = Observation::new("redactions_1");
 
 /// The name and the rules of each outbox.
 type Rules = [(String, Matches)];
@@ -50,7 +53,7 @@ fn has_unrecorded(rules: &Rules) -> bool {
 
 /// Adds the events that this process has redacted since the last call.
 pub(crate) async fn record(sql: &sql::Session, settings: &Settings, rules: &Rules) -> Result<(), PostgresError> {
-    let mut before: Stored = observed::load(sql, settings, REDACTIONS).await?.unwrap_or_default();
+    let mut before: Stored = REDACTIONS.load(sql, &source(settings)).await?.unwrap_or_default();
     // Another task may have stored the events during the load, and its result must stay.
     if !has_unrecorded(rules) {
         return Ok(());
@@ -70,7 +73,7 @@ pub(crate) async fn record(sql: &sql::Session, settings: &Settings, rules: &Rule
         }
         after.insert(key, kinds);
     }
-    observed::store(sql, settings, REDACTIONS, &after).await
+    REDACTIONS.store(sql, &source(settings), &after).await
 }
 
 /// Returns a warning for each rule that has stopped matching some kind of event.
@@ -79,7 +82,7 @@ pub(crate) async fn findings(
     settings: &Settings,
     rules: &Rules,
 ) -> Result<Vec<Finding>, PostgresError> {
-    let stored: Stored = observed::load(sql, settings, REDACTIONS).await?.unwrap_or_default();
+    let stored: Stored = REDACTIONS.load(sql, &source(settings)).await?.unwrap_or_default();
     let mut findings = BTreeMap::new();
     for (outbox, matches) in rules {
         for (kind, streaks) in stored.get(&key(outbox, matches)).into_iter().flatten() {
@@ -89,7 +92,7 @@ pub(crate) async fn findings(
                      out in plain text",
                     streak.matched, streak.misses
                 );
-                let dismiss = observed::reset_statement(settings, REDACTIONS);
+                let dismiss = REDACTIONS.reset_statement(&source(settings));
                 let remedy = Hint::new("add a rule for the new name. If the events no longer have the value, run: ")
                     .sql(dismiss);
                 let subject = format!("outbox {outbox}, rule {rule}");

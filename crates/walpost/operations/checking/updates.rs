@@ -15,10 +15,11 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::admin::repair::{self, Changes};
 use walpost_postgres::client::sql;
+use walpost_postgres::own_records::observation::Observation;
 
 use super::status_words::is_mark_name;
 use crate::config::Settings;
-use crate::operations::reconfiguring::observed::{self, UPDATES};
+use crate::operations::reconfiguring::publisher::source;
 
 /// A window ends after at least this many inserts.
 const MIN_INSERTS: i64 = 10;
@@ -32,6 +33,8 @@ const MAX_TABLES: usize = 20;
 
 /// The start of each table's window. Only tables with updates have one.
 type Windows = BTreeMap<String, Window>;
+
+const UPDATES: Observation<Windows> = Observation::new("updates_1");
 
 /// The field names are part of a stored format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +63,7 @@ impl Window {
 /// Stores the windows that have ended.
 pub(crate) async fn record(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
     let (before, now) = read(sql, settings).await?;
-    if before == now { Ok(()) } else { observed::store(sql, settings, UPDATES, &now).await }
+    if before == now { Ok(()) } else { UPDATES.store(sql, &source(settings), &now).await }
 }
 
 pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
@@ -80,7 +83,7 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
 
 /// Returns the stored windows and the current ones.
 async fn read(sql: &sql::Session, settings: &Settings) -> Result<(Windows, Windows), PostgresError> {
-    let stored: Windows = observed::load(sql, settings, UPDATES).await?.unwrap_or_default();
+    let stored: Windows = UPDATES.load(sql, &source(settings)).await?.unwrap_or_default();
     let mut windows = stored.clone();
     for table in settings.outboxes().iter().take(MAX_TABLES).map(|outbox| &outbox.table) {
         let Some(outbox) = repair::outbox(sql, table).await? else { continue };

@@ -8,14 +8,15 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
+use walpost_postgres::own_records::observation::Observation;
 
 use crate::config::Settings;
-use crate::operations::reconfiguring::observed;
+use crate::operations::reconfiguring::publisher::source;
 use crate::wall_clock::wall_clock;
 
-/// The observation's name. It and the field names are part of a stored format.
-const PROBLEMS: &str = "problems_1";
+const PROBLEMS: Observation<Record> = Observation::new("problems_1");
 
+/// The field names are part of a stored format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// The process that streams to the instance. The record counts only while that holds the slot.
@@ -34,7 +35,7 @@ pub(crate) struct StoredProblem {
 }
 
 pub(crate) async fn store(sql: &sql::Session, settings: &Settings, record: &Record) -> Result<(), PostgresError> {
-    observed::store(sql, settings, PROBLEMS, record).await
+    PROBLEMS.store(sql, &source(settings), record).await
 }
 
 /// Returns the problems of the instance that this process serves.
@@ -43,7 +44,7 @@ pub(crate) async fn findings(
     settings: &Settings,
     walsender: u32,
 ) -> Result<Vec<Finding>, PostgresError> {
-    let record = observed::load::<Record>(sql, settings, PROBLEMS).await?;
+    let record = PROBLEMS.load(sql, &source(settings)).await?;
     let current = record.filter(|record| record.walsender == walsender).unwrap_or_default();
     Ok(current.problems.iter().map(|problem| problem.finding(wall_clock())).collect())
 }

@@ -9,6 +9,7 @@ use walpost_core::wal::recovery::Recovery;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
+use walpost_postgres::objects::{RelayTable, TableAccess};
 use walpost_postgres::own_records::horizon;
 use walpost_postgres::retention::proof::Confirmed;
 use walpost_postgres::wal::temporary::TemporarySlot;
@@ -115,7 +116,7 @@ pub(crate) async fn start_state(
 
 /// Records the gaps that a command beside the relay is about to read. Without a gap, it writes nothing.
 pub(crate) async fn record_gaps_before_reading(sql: &sql::Session, configured: &Settings) -> Result<(), SetupError> {
-    if !configured.is_polling() && inspect::may_write(sql, "publisher").await? == Some(false) {
+    if !configured.is_polling() && RelayTable::Publisher.access(sql).await? == TableAccess::Denied {
         let what = "the role cannot read and write walpost.publisher, so this command neither sees nor closes a gap";
         output::warning(&Problem::new(codes::SUPPORT_TABLE_MISSING, what).hint("for that, use the relay's role"));
     }

@@ -11,16 +11,17 @@ use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
-use walpost_postgres::own_records::publisher::{observed as observed_by, replace_count};
+use walpost_postgres::own_records::observation::Observation;
 
 use super::change::{self, Change};
-use super::observed;
 use super::publisher::{previous, source};
 use crate::config::Settings;
 
-// These names are part of a stored format.
-const OF_TOPICS: &str = "partitions";
-const OF_ADDRESS: &str = "address_partitions_1";
+/// The counts by which the relay hashes the keys of each Kafka topic.
+const OF_TOPICS: Observation<Counts> = Observation::new("partitions");
+
+/// The setting `partitions` of another destination.
+const OF_ADDRESS: Observation<u32> = Observation::new("address_partitions_1");
 
 /// A number of partitions for each topic.
 pub(crate) type Counts = BTreeMap<String, usize>;
@@ -47,7 +48,7 @@ impl Added {
 
     /// Stores the new count. Returns `false` if the keys do not use the count from which this change starts.
     pub(crate) async fn confirm(&self, sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
-        replace_count(sql, &source(settings), OF_TOPICS, &self.topic, Some(self.before), self.now).await
+        OF_TOPICS.replace_count(sql, &source(settings), &self.topic, Some(self.before), self.now).await
     }
 }
 
@@ -81,7 +82,7 @@ pub(super) async fn change_of_setting(
 ) -> Result<Option<Change>, PostgresError> {
     let Some(destination) = settings.destination() else { return Ok(None) };
     let now = destination.partitions();
-    let before: u32 = observed::load(sql, settings, OF_ADDRESS).await?.unwrap_or_default();
+    let before: u32 = OF_ADDRESS.load(sql, &source(settings)).await?.unwrap_or_default();
     // Adding or removing `{partition}` changes the destination, which has its own confirmation.
     if before == now || before == 0 || now == 0 {
         return Ok(None);
@@ -103,16 +104,16 @@ pub(crate) async fn last_counts(sql: &sql::Session, settings: &Settings) -> Resu
         return Ok(Counts::new());
     }
     let Some(previous) = previous(sql, settings).await? else { return Ok(Counts::new()) };
-    Ok(observed_by(sql, &previous.source, OF_TOPICS).await?.unwrap_or_default())
+    Ok(OF_TOPICS.load(sql, &previous.source).await?.unwrap_or_default())
 }
 
 /// Records the counts of a relay that is about to publish, and passes them to its producer.
 pub(super) async fn adopt(sql: &sql::Session, settings: &Settings, last: &Counts) -> Result<(), PostgresError> {
     if let Some(destination) = settings.destination() {
-        return observed::store(sql, settings, OF_ADDRESS, &destination.partitions()).await;
+        return OF_ADDRESS.store(sql, &source(settings), &destination.partitions()).await;
     }
-    if !last.is_empty() && observed::load::<Counts>(sql, settings, OF_TOPICS).await?.is_none() {
-        observed::store(sql, settings, OF_TOPICS, last).await?;
+    if !last.is_empty() && OF_TOPICS.load(sql, &source(settings)).await?.is_none() {
+        OF_TOPICS.store(sql, &source(settings), last).await?;
     }
     apply(settings, last);
     Ok(())
@@ -126,7 +127,7 @@ pub(crate) async fn load(sql: &sql::Session, settings: &Settings) -> Result<(), 
 
 /// Forgets the counts of a previous destination.
 pub(super) async fn forget(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    observed::store(sql, settings, OF_TOPICS, &Counts::new()).await
+    OF_TOPICS.store(sql, &source(settings), &Counts::new()).await
 }
 
 #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only Kafka has such counts"))]
@@ -143,10 +144,10 @@ pub(crate) async fn synchronize(sql: &sql::Session, settings: &Settings) -> Resu
     let Some(kafka) = settings.kafka() else { return Ok(()) };
     for (topic, counts) in kafka.key_partitions().all() {
         if counts.stored != Some(counts.for_keys) {
-            replace_count(sql, &source(settings), OF_TOPICS, &topic, counts.stored, counts.for_keys).await?;
+            OF_TOPICS.replace_count(sql, &source(settings), &topic, counts.stored, counts.for_keys).await?;
         }
     }
-    apply(settings, &observed::load(sql, settings, OF_TOPICS).await?.unwrap_or_default());
+    apply(settings, &OF_TOPICS.load(sql, &source(settings)).await?.unwrap_or_default());
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! Keeps a relay that changes its mode or its sink from forgetting what it has left behind.
 
 use walpost_postgres::admin::inspect::table::table_shape;
+use walpost_postgres::objects::RelayTable;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
@@ -325,7 +326,7 @@ pub(crate) async fn polled_table(
     settings: &Settings,
     outbox: &Outbox,
 ) -> Result<Option<PolledTable>, PostgresError> {
-    if inspect::may_write(sql, "lease").await? != Some(true) {
+    if !RelayTable::Leases.is_usable(sql).await? {
         return Ok(None);
     }
     let Some(shape) = table_shape(sql, &outbox.table).await? else { return Ok(None) };

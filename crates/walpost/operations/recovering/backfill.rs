@@ -11,12 +11,12 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
-use walpost_postgres::admin::inspect;
 use walpost_postgres::backfill::{FORMAT_VERSION, Stored};
 use walpost_postgres::client::error::Class;
 use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::long_reads::{mark, unmark};
 use walpost_postgres::client::sql;
+use walpost_postgres::objects::RelayTable;
 use walpost_postgres::own_records::destination::{note, store_note};
 use walpost_postgres::own_records::publisher::slot_source;
 use walpost_postgres::snapshot::{Cursor, Selection};
@@ -99,7 +99,7 @@ pub(crate) async fn may_be_pending(sql: &sql::Session, settings: &Settings) -> R
     if wanted.is_empty() {
         return Ok(false);
     }
-    if inspect::may_write(sql, "backfill").await? != Some(true) {
+    if !RelayTable::Backfill.is_usable(sql).await? {
         return Ok(true);
     }
     for backfill in &wanted {
@@ -118,7 +118,7 @@ pub(crate) async fn is_unfinished(
     table: &TableName,
 ) -> Result<bool, PostgresError> {
     let is_wanted = wanted(sql, settings).await?.iter().any(|backfill| backfill.table == *table);
-    if !is_wanted || inspect::may_write(sql, "backfill").await? != Some(true) {
+    if !is_wanted || !RelayTable::Backfill.is_usable(sql).await? {
         return Ok(false);
     }
     Ok(backfill::load(sql, settings.name(), table).await?.is_none_or(|stored| !stored.is_finished))
@@ -135,8 +135,8 @@ pub(crate) async fn pending(
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
-    let may_write = inspect::may_write(sql, "backfill").await?;
-    if may_write != Some(true) && !will_create {
+    let has_table = RelayTable::Backfill.is_usable(sql).await?;
+    if !has_table && !will_create {
         let message = "the table does not exist, or the role cannot read and write it";
         let remedy = crate::operations::setting_up::support::remedy(sql).await?;
         return Ok(vec![Err(Finding::error(codes::BACKFILL_TABLE_MISSING, "walpost.backfill", message, remedy))]);
@@ -145,10 +145,7 @@ pub(crate) async fn pending(
     for (backfill, outbox) in wanted.iter().filter_map(|backfill| {
         Some((backfill, settings.outboxes().iter().find(|outbox| outbox.table == backfill.table)?))
     }) {
-        let stored = match may_write {
-            Some(true) => backfill::load(sql, settings.name(), &backfill.table).await?,
-            _ => None,
-        };
+        let stored = if has_table { backfill::load(sql, settings.name(), &backfill.table).await? } else { None };
         if stored.as_ref().is_some_and(|stored| stored.is_finished) {
             continue;
         }
@@ -232,7 +229,7 @@ impl Pending {
 /// Warns about each finished backfill whose `where` has changed since, because that publishes no further row.
 pub(crate) async fn changed_conditions(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let mut findings = Vec::new();
-    if settings.backfills().is_empty() || inspect::may_write(sql, "backfill").await? != Some(true) {
+    if settings.backfills().is_empty() || !RelayTable::Backfill.is_usable(sql).await? {
         return Ok(findings);
     }
     for configured in settings.backfills() {
@@ -270,7 +267,7 @@ pub(crate) async fn progress(sql: &sql::Session, settings: &Settings) -> Result<
         return Ok(None);
     }
     let mut rows = 0;
-    if inspect::may_write(sql, "backfill").await? == Some(true) {
+    if RelayTable::Backfill.is_usable(sql).await? {
         for Backfill { table, .. } in &wanted(sql, settings).await? {
             rows += backfill::load(sql, settings.name(), table).await?.map_or(0, |stored| stored.rows);
         }
@@ -287,7 +284,7 @@ pub(crate) fn restart_statement(settings: &Settings, table: &TableName) -> Strin
 /// Gives a renamed table the progress of its backfill, which would otherwise start again. Only the stored entries have
 /// the table's OID under its former name, so call it before a plan replaces them.
 pub(crate) async fn follow_renames(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    if settings.backfills().is_empty() || inspect::may_write(sql, "backfill").await? != Some(true) {
+    if settings.backfills().is_empty() || !RelayTable::Backfill.is_usable(sql).await? {
         return Ok(());
     }
     for Backfill { table, .. } in settings.backfills() {

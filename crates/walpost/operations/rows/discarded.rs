@@ -95,10 +95,7 @@ pub(crate) async fn record_drops(sql: &sql::Session, settings: &Settings, states
 pub(crate) async fn record_drops_in_table(sql: &sql::Session, settings: &Settings) {
     let record = async {
         let is_in_table = settings.dead_letter().store() == &DlqStoreKind::Postgres;
-        if is_in_table
-            && inspect::may_write(sql, "dead_letter").await? == Some(true)
-            && RelayTable::Dropped.is_usable(sql).await?
-        {
+        if is_in_table && RelayTable::DeadLetter.is_usable(sql).await? && RelayTable::Dropped.is_usable(sql).await? {
             record_earlier_drops(sql, settings).await?;
         }
         Ok::<_, SetupError>(())

@@ -12,14 +12,15 @@ use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::horizon::{self, Horizon};
+use walpost_postgres::own_records::observation::Observation;
 use walpost_postgres::own_records::{origin, publisher, sequences};
 use walpost_postgres::retention::leaves::{leaves_of_each, matching_files};
 
 use super::{changes, tables};
 use crate::config::Settings;
 
-/// The observation with the [`Files`] of the horizon. The name is part of a stored format.
-const FILES: &str = "files_1";
+/// The files of the horizon.
+const FILES: Observation<Files> = Observation::new("files_1");
 
 /// The table or partition of each file.
 type Files = BTreeMap<u32, String>;
@@ -88,7 +89,7 @@ pub(crate) async fn store_horizon(
     }
     let horizon = Horizon { xid: sample.point.xid, files: files.keys().copied().collect(), is_released };
     horizon::store(sql, settings.name(), server, &horizon).await?;
-    publisher::observe(sql, &publisher::slot_source(settings.slot()), FILES, &files).await?;
+    FILES.store(sql, &publisher::slot_source(settings.slot()), &files).await?;
     changes::observe(sql, settings).await
 }
 
@@ -100,7 +101,7 @@ pub(crate) async fn removed_tables(
     horizon: &Horizon,
 ) -> Result<Option<String>, PostgresError> {
     let source = publisher::slot_source(configured.slot());
-    let mut names: Files = publisher::observed(sql, &source, FILES).await?.unwrap_or_default();
+    let mut names: Files = FILES.load(sql, &source).await?.unwrap_or_default();
     let files = all_files(sql, configured).await?;
     let mut removed = BTreeSet::new();
     for file in horizon.files.iter().filter(|file| !files.contains_key(file)) {

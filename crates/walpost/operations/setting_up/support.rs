@@ -6,8 +6,7 @@ use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
-use walpost_postgres::objects::Functions;
-use walpost_postgres::own_records::erased;
+use walpost_postgres::objects::{Functions, RelayTable, TableAccess};
 use walpost_postgres::set_up::enqueue::installed::ambiguous_enqueue;
 use walpost_postgres::set_up::enqueue::stale::broken_enqueue;
 use walpost_postgres::set_up::{self, Facts};
@@ -53,8 +52,9 @@ pub(crate) async fn outdated_enqueue(
 
 /// Returns an error if events may have been erased or dropped, and the role cannot see which.
 pub(crate) async fn hidden_erasures(sql: &sql::Session) -> Result<Option<Finding>, PostgresError> {
-    for table in ["erased", "dropped"] {
-        if erased::may_read(sql, table).await? == Some(false) {
+    for table in [RelayTable::Erased, RelayTable::Dropped] {
+        if table.read_access(sql).await? == TableAccess::Denied {
+            let table = table.name();
             let message = format!("the role cannot read the table, so it could publish {table} events");
             let remedy = remedy(sql).await?;
             return Ok(Some(Finding::error(codes::SUPPORT_TABLE_MISSING, format!("walpost.{table}"), message, remedy)));

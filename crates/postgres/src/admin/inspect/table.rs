@@ -11,7 +11,7 @@ use walpost_core::util::nearest::nearest;
 use super::OutboxSubject;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
-use crate::client::sql::{Session, field, table_name};
+use crate::client::sql::{OwnTable, Session, TO_WRITE, field, table_name};
 use crate::objects::RelayTable;
 use crate::wal::describe::describe;
 
@@ -69,15 +69,6 @@ pub struct TableColumn {
     pub is_generated: bool,
 }
 
-/// The role's privileges on one of walpost's own tables.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwnTable {
-    /// Whether the role has USAGE on the schema.
-    pub is_reachable: bool,
-    /// Whether the role has all table privileges that a relay needs.
-    pub is_writable: bool,
-}
-
 const TABLE: &str = "
 SELECT c.oid, c.relkind::text AS kind, c.relpersistence <> 'p' AS is_unlogged,
        pg_has_role(c.relowner, 'USAGE') AS is_owned, has_table_privilege(c.oid, 'SELECT') AS is_readable,
@@ -114,20 +105,8 @@ SELECT n.nspname::text AS schema, c.relname::text AS name
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p') AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast') LIMIT 10000";
 
-const OWN_TABLES: &str = "
-SELECT c.relname::text AS name, has_schema_privilege(c.relnamespace, 'USAGE') AS is_reachable,
-       has_any_column_privilege(c.oid, 'SELECT') AS is_visible,
-       ARRAY(SELECT privilege FROM unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) AS privilege
-             WHERE has_table_privilege(c.oid, privilege)) AS privileges
-FROM pg_class c
-WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'walpost')
-  AND c.relname = ANY ((SELECT $1::text[]::name[])::name[])";
-
 /// The privileges that a relay needs on the checkpoint table.
 const CHECKPOINT_PRIVILEGES: &[&str] = &["SELECT", "INSERT", "UPDATE"];
-
-/// The privileges that a relay needs on the DLQ table. It uses DELETE to purge expired entries.
-const DEAD_LETTER_PRIVILEGES: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
 
 /// Reads an outbox table. If it does not exist, finds the most similar table name.
 pub async fn inspect_table(session: &Session, subject: &OutboxSubject) -> Result<InspectedTable, Error> {
@@ -180,24 +159,11 @@ WHERE c.relkind IN ('r', 'p', 'f') AND NOT c.relispartition AND c.relpersistence
     rows.iter().map(|row| table_name(row, "schema", "name")).collect()
 }
 
-/// Returns whether the role may read and write this table in the schema `walpost`, or `None` if it does not exist.
-pub async fn may_write(session: &Session, name: &str) -> Result<Option<bool>, Error> {
-    let table = own_table(session, name, DEAD_LETTER_PRIVILEGES).await?;
-    Ok(table.map(|table| table.is_reachable && table.is_writable))
-}
-
 /// Returns whether the role may create a table in the schema `walpost`.
 pub async fn may_add_own_table(session: &Session) -> Result<bool, Error> {
     let statement = "SELECT coalesce(has_schema_privilege(to_regnamespace('walpost'), 'CREATE'),
                                      has_database_privilege(current_database(), 'CREATE'))";
     session.query_value(statement, &[]).await
-}
-
-impl RelayTable {
-    /// Returns whether it exists, and the role may read and write it.
-    pub async fn is_usable(self, session: &Session) -> Result<bool, Error> {
-        Ok(may_write(session, self.name()).await? == Some(true))
-    }
 }
 
 async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
@@ -243,28 +209,10 @@ async fn nearest_table(session: &Session, name: &str) -> Result<Option<String>, 
 
 /// Returns the role's privileges on the checkpoint table, or `None` if it does not exist.
 pub(super) async fn checkpoint_table(session: &Session) -> Result<Option<OwnTable>, Error> {
-    own_table(session, "checkpoint", CHECKPOINT_PRIVILEGES).await
+    session.own_table(RelayTable::Checkpoint.name(), CHECKPOINT_PRIVILEGES).await
 }
 
 /// Returns the role's privileges on the DLQ table, or `None` if it does not exist.
 pub(super) async fn dead_letter_table(session: &Session) -> Result<Option<OwnTable>, Error> {
-    own_table(session, "dead_letter", DEAD_LETTER_PRIVILEGES).await
-}
-
-/// Looks up a table in the schema `walpost`. For an observer, it is enough to see some of its columns.
-pub(crate) async fn own_table(session: &Session, name: &str, needed: &[&str]) -> Result<Option<OwnTable>, Error> {
-    let all = RelayTable::all_names();
-    let names = if session.keeps_facts() && all.contains(&name) { all } else { vec![name] };
-    for row in session.query_fact(OWN_TABLES, &[&names]).await? {
-        if field::<&str>(&row, "name")? != name {
-            continue;
-        }
-        let granted: Vec<&str> = field(&row, "privileges")?;
-        let is_writable = match session.is_observer() {
-            true => field(&row, "is_visible")?,
-            false => needed.iter().all(|privilege| granted.contains(privilege)),
-        };
-        return Ok(Some(OwnTable { is_reachable: field(&row, "is_reachable")?, is_writable }));
-    }
-    Ok(None)
+    session.own_table(RelayTable::DeadLetter.name(), TO_WRITE).await
 }

@@ -26,8 +26,11 @@ impl Session {
         *self.facts() = None;
     }
 
-    pub(crate) fn keeps_facts(&self) -> bool {
-        self.facts().is_some()
+    /// Makes the session run a statement again when its result is next needed.
+    pub(super) fn forget_fact(&self, statement: &'static str) {
+        if let Some(facts) = self.facts().as_mut() {
+            facts.retain(|(kept, _), _| *kept != statement);
+        }
     }
 
     /// Like [`query_prepared`](Self::query_prepared), but repeats an earlier result while the session keeps facts.

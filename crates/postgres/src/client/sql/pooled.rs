@@ -230,7 +230,7 @@ impl Session {
             within(deadline, self.client.batch_execute("COMMIT")),
         );
         begun?;
-        let rows = rows?;
+        let rows = rows.inspect_err(|error| self.forget_own_tables_after(error))?;
         committed?;
         Ok(rows)
     }

@@ -8,8 +8,8 @@ use crate::catalog_sql::oid_of;
 use crate::catalog_sql::published_tables;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
-use crate::client::sql::{Session, field, table_name};
-use crate::own_records::erased::may_read;
+use crate::client::sql::{Session, TO_READ, field, table_name};
+use crate::objects::{RelayTable, TableAccess};
 use crate::poll::sql::{Sql, with_partitions};
 use crate::poll::{self, Options, Statuses};
 use crate::set_up::access::foreign_code::{self, ForeignCode, Part};
@@ -157,10 +157,10 @@ impl PolledFacts {
             Err(error) => return Err(error),
         };
         if !self.unfit_indexes.is_empty() {
-            self.has_other_instance = match may_read(session, "poller").await? {
-                Some(true) => poll::indexes::has_instance_with_others(session, sql).await?,
-                Some(false) => true,
-                None => false,
+            self.has_other_instance = match session.table_access("poller", TO_READ).await? {
+                TableAccess::Granted => poll::indexes::has_instance_with_others(session, sql).await?,
+                TableAccess::Denied => true,
+                TableAccess::Missing => false,
             };
         }
         Ok(())
@@ -208,11 +208,11 @@ impl PolledFacts {
 }
 
 pub(in crate::set_up) async fn was_polled(session: &Session, table: &TableName) -> Result<bool, Error> {
-    let evidence = match may_read(session, "lease").await? {
-        None => return Ok(false),
-        Some(true) => format!("walpost.lease WHERE outbox = {}", quote_literal(&table.to_string())),
+    let evidence = match RelayTable::Leases.read_access(session).await? {
+        TableAccess::Missing => return Ok(false),
+        TableAccess::Granted => format!("walpost.lease WHERE outbox = {}", quote_literal(&table.to_string())),
         // The outbox's owner may not own the leases.
-        Some(false) => format!("pg_attribute WHERE attrelid = {} AND attisdropped", oid_of(table)),
+        TableAccess::Denied => format!("pg_attribute WHERE attrelid = {} AND attisdropped", oid_of(table)),
     };
     session.query_value(&format!("SELECT EXISTS (SELECT FROM {evidence})"), &[]).await
 }

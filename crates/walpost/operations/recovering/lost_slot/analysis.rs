@@ -17,8 +17,9 @@ use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair::TracksCommits;
-use walpost_postgres::admin::{checks, inspect, repair};
+use walpost_postgres::admin::{checks, repair};
 use walpost_postgres::client::{long_reads, sql};
+use walpost_postgres::objects::{RelayTable, TableAccess};
 use walpost_postgres::own_records::dropped::Drops;
 use walpost_postgres::own_records::erased::{self, ErasedIds};
 use walpost_postgres::snapshot::fill_scan::{FillScan, FillStart, FillTable};
@@ -339,7 +340,7 @@ async fn scan(sql: &sql::Session, gap: &FillTable) -> Result<FillScan, PostgresE
 async fn missing_privileges(settings: &Settings, diagnosis: &Diagnosis) -> Result<Vec<Finding>, PostgresError> {
     let mut findings = Vec::from_iter(checks::no_replication(&diagnosis.facts.role));
     if settings.checkpoint().store() == &Store::Postgres
-        && inspect::may_write(&diagnosis.sql, "checkpoint").await? == Some(false)
+        && RelayTable::Checkpoint.access(&diagnosis.sql).await? == TableAccess::Denied
     {
         let message = "the role cannot write the table";
         findings.push(Finding::error(
