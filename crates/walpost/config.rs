@@ -8,6 +8,7 @@
 //! This module opens no connections. `walpost check` runs the checks that need a server.
 
 mod characters;
+mod constant_headers;
 pub(crate) mod contract_files;
 pub(crate) mod environment;
 mod field;
@@ -173,7 +174,7 @@ fn parse_without(
             Ok(Loaded { settings, warnings })
         }
         _ => {
-            let mut errors = overrides.locate(characters::explain(text, errors));
+            let mut errors = overrides.locate(errors);
             let concerns_url = errors.iter().any(|error| error.key.starts_with("source.url"));
             errors.extend(overrides.ignored);
             if concerns_url {
@@ -201,7 +202,7 @@ fn syntax_findings(text: &str, syntax_errors: &[toml::de::Error]) -> Vec<KeyFind
         };
         findings.error(key, place, format!("[config_syntax] invalid TOML: {}{hint}", error.message()));
     }
-    characters::explain(text, findings.into_sorted().0)
+    findings.into_sorted().0
 }
 
 /// Returns the text at `span` if it is a key. Never returns a value, because a value may be a password.

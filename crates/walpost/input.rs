@@ -12,8 +12,8 @@ use walpost_core::util::text_file::decode;
 const STANDARD_INPUT: &str = "-";
 
 /// Reads a file that was named on the command line, where `-` is standard input.
-pub(crate) fn read_argument(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    Ok(decode(&read_binary_argument(path, limit)?)?.into_bytes())
+pub(crate) fn read_argument(path: &Path, limit: u64) -> io::Result<String> {
+    Ok(decode(&read_binary_argument(path, limit)?)?)
 }
 
 /// Like [`read_argument`], for a file that is not text.
@@ -22,8 +22,8 @@ pub(crate) fn read_binary_argument(path: &Path, limit: u64) -> io::Result<Vec<u8
 }
 
 /// Like [`read_argument`], but `-` is an ordinary file name.
-pub(crate) fn read_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    Ok(decode(&read_binary_file(path, limit)?)?.into_bytes())
+pub(crate) fn read_file(path: &Path, limit: u64) -> io::Result<String> {
+    Ok(decode(&read_binary_file(path, limit)?)?)
 }
 
 /// Like [`read_file`], for a file that may not be text.
@@ -41,11 +41,6 @@ fn read_from(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
         )));
     }
     Ok(bytes)
-}
-
-/// Converts the result of [`read_file`] or [`read_argument`] to a string.
-pub(crate) fn utf8(bytes: Vec<u8>) -> io::Result<String> {
-    String::from_utf8(bytes).map_err(io::Error::other)
 }
 
 /// Returns whether a nonexistent path looks like a file's content or a URL. Such a value may contain a secret, so

@@ -18,6 +18,7 @@ use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 pub(crate) use walpost_core::util::counted::counted;
+pub(crate) use walpost_core::util::quoting::is_terminal_control;
 
 use crate::exit::Exit;
 use crate::progress;
@@ -71,13 +72,6 @@ pub(crate) fn error_problem(problem: &ProblemLines) {
 /// Prints a warning to standard error.
 pub(crate) fn warning(warning: &Problem) {
     error_problem(&ProblemLines::new("warning", warning.clone()));
-}
-
-/// Returns whether this is a control character, a line or paragraph separator, or a bidirectional formatting character.
-pub(crate) fn is_terminal_control(character: char) -> bool {
-    let is_format =
-        matches!(u32::from(character), 0x061C | 0x200E | 0x200F | 0x2028 | 0x2029 | 0x202A..=0x202E | 0x2066..=0x2069);
-    character.is_control() || is_format
 }
 
 /// Escapes the control characters that a terminal would act on, except newlines and tabs.

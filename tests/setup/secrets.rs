@@ -105,7 +105,7 @@ fn the_manuals_variables_and_the_applications_url_replace_the_file() {
 #[test]
 fn a_header_that_no_event_could_have_stops_the_start() {
     let config = "[source]\nurl = 'postgres://walpost@127.0.0.1:1/shop'\n[[outbox]]\ntable = 'public.outbox'\n\
-                  constant_headers = { authorization = 'Bearer test' }\n[sink]\ntype = 'webhook'\n\
+                  headers = { authorization = 'Bearer test' }\n[sink]\ntype = 'webhook'\n\
                   [sink.webhook]\nurl = 'http://127.0.0.1:1/'";
     let shell = Shell::new();
     std::fs::write(shell.directory().join("walpost.toml"), config).unwrap();

@@ -41,14 +41,6 @@ pub struct Connector {
     pub(crate) deployment: Deployment,
 }
 
-/// Converts a decoded file to a string.
-///
-/// # Errors
-/// It is not UTF-8.
-pub fn decoded(bytes: Vec<u8>) -> Result<String, String> {
-    String::from_utf8(bytes).map_err(|error| error.to_string())
-}
-
 /// The connectors and workers from all input files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InputFiles {

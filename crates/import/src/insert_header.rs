@@ -1,9 +1,9 @@
-//! Converts Connect's `InsertHeader` into an entry of `constant_headers`.
+//! Converts Connect's `InsertHeader` into an entry of `[outbox.headers]`.
 
 use super::draft::Draft;
 use super::option_map::OptionMap;
 use super::router::Chain;
-use super::text::{has_reference, is_secret, literal, quoted, redacted};
+use super::text::{has_reference, is_secret, quoted, redacted};
 
 pub(crate) const CLASS: &str = "org.apache.kafka.connect.transforms.InsertHeader";
 
@@ -28,12 +28,17 @@ pub(crate) fn import(alias: &str, own: &OptionMap, converter: Option<&str>, chai
         return;
     };
     let why = format!(
-        "{doubt}. If every record has this header, add constant_headers = {{ {} = {} }} to [[outbox]].",
+        "{doubt}. If every record has this header, add {} = {} under [outbox.headers].",
         quoted(name),
-        quoted(&redacted(name, value))
+        quoted(&without_placeholders(&redacted(name, value)))
     );
     let option = format!("transforms.{alias}.type");
     chain.undecided.undecided((&option, CLASS), &option, CLASS, &why);
+}
+
+/// Doubles the braces, which would be a placeholder under `[outbox.headers]`. Those of a reference must stay single.
+fn without_placeholders(value: &str) -> String {
+    if has_reference(value) { value.to_owned() } else { value.replace('{', "{{").replace('}', "}}") }
 }
 
 /// Returns whether a literal reaches the record as it is. Connect parses it with `Values.parseString` and prints the
@@ -46,13 +51,14 @@ fn is_written_unchanged(value: &str) -> bool {
     is_word || is_integer || value == "true" || value == "false"
 }
 
-/// Writes the key `constant_headers`, if there are any.
+/// Writes `[outbox.headers]`, if there are any. The values are words or integers, so they need no escapes.
 pub(crate) fn write(headers: &[(String, String)], draft: &mut Draft) {
     if headers.is_empty() {
         return;
     }
-    let entry = |(name, value): &(String, String)| format!("{} = {}", quoted(name), quoted(&literal(value)));
-    let entries: Vec<String> = headers.iter().map(entry).collect();
+    draft.section("[outbox.headers]");
     draft.comment(CLASS);
-    draft.raw("constant_headers", &format!("{{ {} }}", entries.join(", ")));
+    for (name, value) in headers {
+        draft.option(name, value);
+    }
 }

@@ -115,7 +115,7 @@ impl Init {
     }
 }
 
-const SETUP_OPTIONS: [&str; 5] = ["partitioned", "with_outbox", "with_coverage", "with_enqueue", "grant_to"];
+const SETUP_OPTIONS: [&str; 5] = ["partitioned", "with_outbox", "with_prune", "with_enqueue", "grant_to"];
 
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
@@ -132,8 +132,8 @@ pub(super) struct Setup {
     ///
     /// Creates the table walpost.coverage, on which pruning relies, if it is missing. With --grant-to, the role may
     /// also delete outbox rows.
-    #[arg(long = "with-prune", visible_alias = "with-coverage")]
-    with_coverage: bool,
+    #[arg(long)]
+    with_prune: bool,
     /// Create or replace the SQL function walpost.enqueue for the first outbox
     ///
     /// Each further outbox with an enqueue_function gets its own. In poll mode, a new table gets the function anyway.
@@ -146,11 +146,11 @@ pub(super) struct Setup {
 
 impl Setup {
     pub(super) fn extras(&self) -> Extras {
-        let Self { partitioned: is_partitioned, with_outbox, with_coverage, with_enqueue, .. } = *self;
+        let Self { partitioned: is_partitioned, with_outbox, with_prune, with_enqueue, .. } = *self;
         Extras {
             with_outbox,
             is_partitioned,
-            with_coverage,
+            with_prune,
             with_enqueue,
             grant_to: self.grant_to.clone(),
             older_rows: None,

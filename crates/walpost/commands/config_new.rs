@@ -25,8 +25,9 @@ mod url;
 use walpost_core::codes;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::problem::Problem;
-use walpost_core::problem::hint::{Hint, role_argument};
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
+use walpost_core::util::quoting::shell_word;
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::admin::{discovery, inspect};
 use walpost_postgres::client::sql;
@@ -176,7 +177,7 @@ fn print_starter(options: &NewConfig, request: &Request<'_>, role: &inspect::Rol
     }
     let mut step = Hint::new(saving_step()).append(init_step(role, request)).shell(" --with-outbox");
     if !role.may_create {
-        let migration = format!("config sql --short --with-outbox --grant-to {}", role_argument(&role.name));
+        let migration = format!("config sql --short --with-outbox --grant-to {}", shell_word(&role.name));
         step = step.text("; for a migration instead, run: ").walpost(migration);
     }
     output::error_line(step);
@@ -256,7 +257,7 @@ fn init_step(role: &inspect::Role, request: &Request<'_>) -> Hint {
     if role.may_create && (role.may_replicate || request.is_polling) {
         return Hint::new(format!("{password}and run: ")).walpost("init");
     }
-    let role = role_argument(&role.name);
+    let role = shell_word(&role.name);
     Hint::new(format!("{password}and with an administrator's URL in WALPOST_SOURCE__URL, run: "))
         .walpost(format!("init --grant-to {role}"))
 }

@@ -21,7 +21,6 @@ use crate::debezium::import::convert;
 use crate::exit::{CommandError, Exit};
 use crate::input;
 use walpost_import::connector::Imported;
-use walpost_import::given;
 use walpost_import::given::InputFiles;
 use walpost_import::snapshot::Purpose;
 pub(crate) use walpost_import::version::Version;
@@ -144,9 +143,9 @@ fn read(files: &[PathBuf]) -> Result<InputFiles, CommandError> {
         let refused = |reason: String| {
             CommandError::with_message(Exit::Configuration, format!("[import_file_invalid] {name}: {reason}"))
         };
-        let bytes = input::read_argument(path, MAX_FILE_BYTES)
+        let text = input::read_argument(path, MAX_FILE_BYTES)
             .map_err(|error| refused(format!("cannot read the file: {error}")))?;
-        given::decoded(bytes).and_then(|text| everything.read(&name, &text)).map_err(refused)?;
+        everything.read(&name, &text).map_err(refused)?;
     }
     everything
         .resolve_containers()

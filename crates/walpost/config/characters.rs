@@ -1,41 +1,11 @@
-//! Names the characters that are hard to see: those that copying from a web page adds, and the spaces and quotes that
-//! become part of a value by mistake.
+//! Names the spaces and quotes that become part of a value by mistake.
 
 use walpost_postgres::ConnectionSettings;
 
 use super::environment::Environment;
 use super::field::Field;
-use super::finding::{Findings, KeyFinding};
-use super::{is_secret, overrides, raw};
-
-/// Adds the likely cause to each error whose line has an invisible character, or a typographic quote outside a string.
-pub(super) fn explain(text: &str, mut errors: Vec<KeyFinding>) -> Vec<KeyFinding> {
-    for error in errors.iter_mut().filter(|error| !overrides::is_variable(error.place)) {
-        let line = error.place.and_then(|place| text.lines().nth(place.line.saturating_sub(1)));
-        error.reason.extend(line.and_then(hint));
-    }
-    errors
-}
-
-fn hint(line: &str) -> Option<String> {
-    let mut quote = None;
-    for (column, ch) in (1..).zip(line.chars()) {
-        let (name, remedy) = match ch {
-            '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", "replace it with a plain space, or delete it"),
-            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "delete it"),
-            _ if ch.is_whitespace() && !ch.is_ascii() => ("an unusual space", "replace it with a plain space"),
-            '\u{2018}'..='\u{201f}' if quote.is_none() => ("a typographic quote", "replace it with \""),
-            '#' if quote.is_none() => return None,
-            '"' | '\'' if quote.is_none_or(|open| open == ch) => {
-                quote = quote.xor(Some(ch));
-                continue;
-            }
-            _ => continue,
-        };
-        return Some(format!("; column {column} has {name} (U+{:04X}), so {remedy}", u32::from(ch)));
-    }
-    None
-}
+use super::finding::Findings;
+use super::{is_secret, raw};
 
 /// Describes the spaces or quotes around a value, without showing the value.
 pub(super) fn surroundings(value: &str) -> Option<&'static str> {

@@ -85,11 +85,11 @@ impl Environment for Process {
     }
 
     fn read(&self, path: &Path) -> io::Result<String> {
-        input::read_file(path, MAX_FILE_BYTES).and_then(input::utf8)
+        input::read_file(path, MAX_FILE_BYTES)
     }
 
     fn read_configuration(&self, path: &Path) -> io::Result<String> {
-        input::read_argument(path, MAX_FILE_BYTES).and_then(input::utf8)
+        input::read_argument(path, MAX_FILE_BYTES)
     }
 
     fn is_readable_by_all(&self, path: &Path) -> bool {

@@ -13,8 +13,8 @@ use super::field::Field;
 use super::finding::Place;
 use super::reader::TomlReader;
 use super::template::Body;
-use super::time_format;
 use super::value::{Millis, Names, Properties, Size, Text, Value, choice};
+use super::{constant_headers, time_format};
 use crate::destinations::{self, SinkType};
 
 /// The documentation of one key.
@@ -346,9 +346,6 @@ section! {
         /// The name of this outbox's function in the schema `walpost`, which `init --with-enqueue` creates. It must
         /// start with `enqueue`. Set it if the database has several outboxes.
         enqueue_function: Option<Text> = None, "\"enqueue_invoice\"" | "\"enqueue_order\"";
-        /// Headers that every record of this outbox gets, each as `name = "text"`. `headers` can do the same.
-        constant_headers: Properties<true> = Properties::default(),
-            "{ source = \"shop\" }" | "{ source = \"billing\" }";
         /// Values from inside a `json`, `jsonb`, `text` or `bytea` column, each as `name = "column:$.path"`. The router
         /// options, `headers_column`, `trace_column` and `type_column` can then use the name like a text column. See
         /// `docs/outboxes.md`.
@@ -567,6 +564,7 @@ fn outboxes(root: &DeTable<'_>, reader: &mut TomlReader<'_>) -> Vec<(Outbox, Ste
     let mut outboxes = Vec::new();
     for (index, (table, place)) in sections.into_iter().enumerate() {
         let prefix = format!("outbox[{index}]");
+        constant_headers::reject(root, table, &prefix, reader);
         reader.reject_unknown(table, &prefix, &[Outbox::names(), Steps::NAMES.to_vec()].concat());
         outboxes.push((Outbox::read(Some(table), &prefix, place, reader), Steps::read(table, &prefix, reader)));
     }

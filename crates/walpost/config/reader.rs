@@ -7,7 +7,7 @@ use walpost_core::util::nearest::nearest;
 use super::environment::Environment;
 use super::finding::{Findings, Place};
 use super::interpolate::{self, ExpandError, MAX_TOTAL_BYTES};
-use super::overrides;
+use super::{constant_headers, overrides};
 use walpost_import::options::DECIDE_PREFIX;
 
 /// The state of reading one file: its text, its environment and the findings so far.
@@ -93,6 +93,9 @@ impl<'a> TomlReader<'a> {
         for key in table.keys().filter(|key| !names.contains(&&**key.get_ref())) {
             if self.findings.is_full() {
                 return;
+            }
+            if constant_headers::is_key(section, key.get_ref()) {
+                continue;
             }
             let reason = self.unknown_key(key.get_ref(), section, names);
             self.error(&join(section, key.get_ref()), key, reason);

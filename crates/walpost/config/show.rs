@@ -1,6 +1,6 @@
 //! Renders the settings in effect as TOML, with the origin of each, for `walpost config show`.
 
-mod secrets;
+pub(super) mod secrets;
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -9,6 +9,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use walpost_core::dlq::OnClosedRoute;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::util::quoting::{toml_key, toml_string};
 
 use self::secrets::Hider;
 use super::overrides::Overrides;
@@ -40,7 +41,7 @@ pub(crate) fn render(path: &Path, env: &dyn Environment) -> Result<String, Error
 pub(super) fn of_text(text: &str, settings: &Settings, env: &dyn Environment) -> String {
     let (mut root, _) = DeTable::parse_recoverable(text);
     let overrides = Overrides::apply(root.get_mut(), text, env);
-    let has_webhook = root.get_ref().get("sink").is_some_and(|sink| sink.get_ref().get("webhook").is_some());
+    let has_webhook = secrets::has_webhook(root.get_ref());
     let mut writer =
         Writer { settings, overrides, has_webhook, sections: raw::manual(), outbox: None, out: String::new() };
     writer.out += "# The settings in effect. References are not expanded, and *** hides a secret.\n";
@@ -73,7 +74,7 @@ impl Writer<'_> {
             let hider = Hider { is_literal: variable.is_some(), has_webhook: self.has_webhook };
             let shown = value_text(path, name.get_ref(), value.get_ref(), &hider);
             let origin = variable.map_or_else(|| "file".to_owned(), |name| format!("variable {name}"));
-            self.line(&key_text(name.get_ref()), &shown, &origin);
+            self.line(&toml_key(name.get_ref()), &shown, &origin);
         }
         for (name, default) in self.defaults(path) {
             if table.is_none_or(|table| table.get(name).is_none()) {
@@ -81,7 +82,7 @@ impl Writer<'_> {
             }
         }
         for (name, value) in entries.iter().filter(|(_, value)| is_section(value.get_ref())) {
-            self.nested(&join(path, &key_text(name.get_ref())), value);
+            self.nested(&join(path, &toml_key(name.get_ref())), value);
         }
         for name in self.implied_sections(path) {
             if table.is_none_or(|table| table.get(name).is_none()) {
@@ -121,7 +122,7 @@ impl Writer<'_> {
         let mut defaults = Vec::new();
         for key in section.into_iter().flat_map(|section| &section.keys) {
             if let Some(value) = self.derived_default(path, key.name) {
-                defaults.push((key.name, quoted(&value)));
+                defaults.push((key.name, toml_string(&value)));
             } else if key.default != "none" {
                 defaults.push((key.name, key.default.clone()));
             }
@@ -168,27 +169,9 @@ fn is_section(value: &DeValue<'_>) -> bool {
     }
 }
 
-fn key_text(name: &str) -> String {
-    let is_bare = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
-    if is_bare { name.to_owned() } else { quoted(name) }
-}
-
-/// Returns a TOML string in which no character can control a terminal.
-fn quoted(text: &str) -> String {
-    let mut quoted = String::new();
-    for character in serde_json::Value::from(text).to_string().chars() {
-        if character.is_control() {
-            quoted += &format!("\\u{:04x}", u32::from(character));
-        } else {
-            quoted.push(character);
-        }
-    }
-    quoted
-}
-
 fn value_text(path: &str, key: &str, value: &DeValue<'_>, hider: &Hider) -> String {
     let plain = match value {
-        DeValue::String(text) => return quoted(&hider.hide(&join(path, key), text)),
+        DeValue::String(text) => return toml_string(&hider.hide(&join(path, key), text)),
         DeValue::Array(elements) => {
             let elements = elements.iter().map(|element| value_text(path, key, element.get_ref(), hider));
             return format!("[{}]", Vec::from_iter(elements).join(", "));
@@ -197,7 +180,7 @@ fn value_text(path: &str, key: &str, value: &DeValue<'_>, hider: &Hider) -> Stri
             let mut members = Vec::new();
             for (name, member) in table {
                 let shown = value_text(&join(path, key), name.get_ref(), member.get_ref(), hider);
-                members.push(format!("{} = {shown}", key_text(name.get_ref())));
+                members.push(format!("{} = {shown}", toml_key(name.get_ref())));
             }
             return format!("{{ {} }}", members.join(", "));
         }
@@ -207,5 +190,5 @@ fn value_text(path: &str, key: &str, value: &DeValue<'_>, hider: &Hider) -> Stri
         DeValue::Datetime(time) => time.to_string(),
     };
     let shown = hider.hide(&join(path, key), &plain);
-    if shown == plain { plain } else { quoted(&shown) }
+    if shown == plain { plain } else { toml_string(&shown) }
 }

@@ -105,9 +105,9 @@ fn an_added_outbox_is_readable_and_a_second_relay_leaves_it_published() {
 fn a_constant_header_arrives_and_a_date_selects_its_utc_day() {
     for mode in MODES {
         let mut shop = prepare(mode);
-        shop.configure(|config| config.outbox_key("constant_headers", "{ id = 'shop' }")).unwrap();
+        shop.configure(|config| config.outbox_key("headers", "{ id = 'shop' }")).unwrap();
         call(&shop, "config check").assert_said(3, &["[config_conflict]"]);
-        shop.configure(|config| config.outbox_key("constant_headers", "{ source = 'the shop' }")).unwrap();
+        shop.configure(|config| config.outbox_key("headers", "{ source = 'the shop' }")).unwrap();
         let today = shop.value("SELECT (now() AT TIME ZONE 'UTC')::date").unwrap();
         shop.insert("order", "1", "1").unwrap();
         call(&shop, "run --drain").assert_success();

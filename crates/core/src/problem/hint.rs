@@ -24,12 +24,6 @@ pub fn command(arguments: &str) -> String {
     format!("walpost {arguments}{}", CONFIG_OPTION.get().map_or("", String::as_str))
 }
 
-/// Returns a role's name as the value of `--grant-to` in a shell.
-#[must_use]
-pub fn role_argument(name: &str) -> String {
-    shell_word(name)
-}
-
 /// Prose, and the commands and statements that it suggests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hint(Vec<Part>);

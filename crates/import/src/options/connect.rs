@@ -145,7 +145,7 @@ pub(super) const TRANSFORMS: Group = Group {
         "io.debezium.transforms.ContentBasedRouter", "", "1.2" .. "", Decide:
             "walpost does not run scripts; write the topic into the route.by.field column.";
         "org.apache.kafka.connect.transforms.InsertHeader", "", "" .. "", Same:
-            "becomes `constant_headers` in `[[outbox]]`, if it follows the router and has a word or an integer as its \
+            "becomes an entry of `[outbox.headers]`, if it follows the router and has a word or an integer as its \
              value. You decide any other.";
         "org.apache.kafka.connect.transforms.DropHeaders", "", "" .. "", Decide:
             "records have the headers that the router adds; set extended.headers.enabled = false to drop the context \

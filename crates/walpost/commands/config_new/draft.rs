@@ -1,7 +1,6 @@
 //! Builds the text of the file, with the CHECK and DECIDE comments that the importer also writes.
 
-use crate::output::is_terminal_control;
-use walpost_core::util::quoting::toml_string;
+use walpost_core::util::quoting::{is_terminal_control, toml_string};
 use walpost_import::options::DECIDE_PREFIX;
 use walpost_import::text::literal;
 

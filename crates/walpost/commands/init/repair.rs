@@ -17,7 +17,7 @@ use crate::report::problems;
 /// the grants.
 pub(super) async fn tables_and_grants(settings: &Settings, extras: &Extras) -> Result<Run, SetupError> {
     let Some(role) = &extras.grant_to else { return Ok(Run::Plain) };
-    let extras = Extras { grant_to: Some(role.clone()), with_coverage: extras.with_coverage, ..Extras::default() };
+    let extras = Extras { grant_to: Some(role.clone()), with_prune: extras.with_prune, ..Extras::default() };
     let wanted = wanted::of(settings, Caller::Operator, &extras);
     let mut sql = settings.connect(STATEMENT_TIMEOUT).await?;
     let plan = set_up::plan_repair(&wanted, &Facts::read(&sql, &wanted).await?);

@@ -1,6 +1,7 @@
 //! Hides the secrets in a setting. Where it cannot tell them from the rest, it hides more.
 
 use fancy_regex::{Captures, Regex};
+use toml::de::DeTable;
 use walpost_postgres::ConnectionSettings;
 
 use crate::config::template::Content;
@@ -25,24 +26,29 @@ const SECRET_NAMES: [&str; 11] = [
 /// The ends of the names of keys that only say where a secret is, or when it expires.
 const PUBLIC_ENDINGS: [&str; 7] = ["_file", ".file", ".location", "url", "_ms", ".ms", ".seconds"];
 
+/// Returns whether the file has the section `[sink.webhook]`.
+pub(crate) fn has_webhook(root: &DeTable<'_>) -> bool {
+    root.get("sink").is_some_and(|sink| sink.get_ref().get("webhook").is_some())
+}
+
 /// Hides the secrets of one value.
-pub(super) struct Hider {
+pub(crate) struct Hider {
     /// Whether `${…}` in the value is plain text, as in that of a variable.
-    pub(super) is_literal: bool,
+    pub(crate) is_literal: bool,
     /// Whether a record's headers become those of an HTTP request, so that a constant one may be a login.
-    pub(super) has_webhook: bool,
+    pub(crate) has_webhook: bool,
 }
 
 impl Hider {
     /// Returns the value of a key, such as `source.url`, as it may be shown.
-    pub(super) fn hide(&self, key: &str, value: &str) -> String {
+    pub(crate) fn hide(&self, key: &str, value: &str) -> String {
         let key = key.to_lowercase().replace('"', "");
         let is_in = |sections: &[&str]| sections.iter().any(|section| key.starts_with(section));
         if is_in(&["outbox.body.", "outbox.topics.", "outbox.json_fields.", "poll.columns."]) {
             return value.to_owned();
         }
-        let is_header = is_in(&["outbox.headers.", "outbox.constant_headers."]);
-        if is_in(&["outbox.headers."]) && matches!(Content::parse(value), Ok(Content::Column(_))) {
+        let is_header = is_in(&["outbox.headers."]);
+        if is_header && matches!(Content::parse(value), Ok(Content::Column(_))) {
             return value.to_owned();
         }
         let is_http_header = if is_header { self.has_webhook } else { key.contains(".headers.") };
@@ -165,7 +171,7 @@ mod tests {
             ("sink.webhook.proxy", "http://s3:@h", "http://***@h"),
             ("outbox.headers.X-Key", "s3", "***"),
             ("outbox.headers.X-Key", "{key}", "{key}"),
-            ("outbox.constant_headers.X-Key", "{s3}", "***"),
+            ("outbox.headers.X-Key", "{{s3}}", "***"),
             ("sink.webhook.url", "${BASE}s3", "${BASE}***"),
             ("sink.webhook.url", "https://h?s3", "https://h?***"),
             ("sink.webhook.headers.X-Url", "s3", "***"),

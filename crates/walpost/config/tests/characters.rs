@@ -1,25 +1,13 @@
-//! Messages name the characters that are hard to see.
+//! Messages name the spaces and quotes around a value.
 
 use super::*;
 
 const KAFKA: &str = "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \"k:9092\"\n";
 
 #[test]
-fn errors_name_invisible_characters_and_quotes() {
-    for (text, named) in [
-        (with("slot\u{a0}= \"a\"", ""), "column 5 has a no-break space"),
-        (with("slot =\u{a0}\"a\"", ""), "no-break space"),
-        (with("\u{a0}", ""), "no-break space"),
-        (with("slot = \"a\u{a0}\"", ""), "no-break space"),
-        (with("slot\u{200b} = \"a\"", ""), "U+200B"),
-        (with("slot = \u{201c}a\u{201d}", ""), "typographic quote"),
-        (with("", &format!("{KAFKA}\"compression.type\" = '\"lz4\"'")), "quotes around it"),
-    ] {
-        let errors = parse_fake(&text).unwrap_err();
-        assert!(errors[0].reason.contains(named), "{text}: {errors:?}");
-    }
-    let errors = parse_fake(&with("slot = 1 #\u{a0}comment", "")).unwrap_err();
-    assert!(!errors[0].reason.contains("U+"), "{errors:?}");
+fn error_names_the_quotes_around_a_property() {
+    let errors = parse_fake(&with("", &format!("{KAFKA}\"compression.type\" = '\"lz4\"'"))).unwrap_err();
+    assert!(errors[0].reason.contains("quotes around it"), "{errors:?}");
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn rejects_invalid_steps_without_printing_secrets() {
         (registry("record_name = \"{topic}\""), "only placeholder"),
         (registry("[outbox.cloudevents]\nmode = \"structured\""), "set mode = \"binary\""),
         ("[outbox.cloudevents]\nsource = \"a b\"".to_owned(), "URI reference"),
-        ("[outbox.constant_headers]\nce_type = \"a\"\n[outbox.cloudevents]".to_owned(), "sets ce_type itself"),
+        ("[outbox.headers]\nce_type = \"a\"\n[outbox.cloudevents]".to_owned(), "sets ce_type itself"),
         ("[outbox.redact]\npath = \"$.a\"".to_owned(), "[[outbox.redact]] with double brackets"),
         (rule("path = \"$.a\""), "action: [config_missing_key]"),
         (rule("action = \"drop\""), "path: [config_missing_key]"),

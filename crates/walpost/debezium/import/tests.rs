@@ -124,7 +124,8 @@ fn an_inserted_header_is_converted_unless_connect_could_change_it() {
     };
     let converted =
         header(r#","transforms.origin.value.literal":"shop","transforms.outbox.table.field.event.type":"kind""#);
-    assert!(converted.toml.contains(r#"constant_headers = { "origin" = "shop" }"#), "{}", converted.toml);
+    assert!(converted.toml.contains("\n\"origin\" = \"shop\"\n"), "{}", converted.toml);
+    assert!(converted.toml.contains("\n[outbox.headers]\n"), "{}", converted.toml);
     assert!(converted.undecided.is_empty() && !converted.toml.contains("\"table.field.event.type\" ="));
     assert_eq!(errors(&converted.toml), []);
     for more in [

@@ -16,6 +16,7 @@ use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
+use walpost_core::util::quoting::shell_word;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::{checks, failover, inspect};
@@ -60,9 +61,7 @@ impl Fill {
             arguments.push_str(&format!(" --margin {}s", self.margin.as_millis().div_ceil(1000)));
         }
         if let Some(by) = &self.by {
-            let is_plain = by.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
-            let word = if is_plain { by.clone() } else { format!("'{}'", by.replace('\'', r"'\''")) };
-            arguments.push_str(&format!(" --by {word}"));
+            arguments.push_str(&format!(" --by {}", shell_word(by)));
         }
         if self.rows_are_kept {
             arguments.push_str(" --rows-are-kept");

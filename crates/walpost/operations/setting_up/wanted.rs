@@ -25,7 +25,7 @@ pub(crate) enum Choice {
 pub(crate) struct Extras {
     pub(crate) with_outbox: bool,
     pub(crate) is_partitioned: bool,
-    pub(crate) with_coverage: bool,
+    pub(crate) with_prune: bool,
     pub(crate) with_enqueue: bool,
     pub(crate) grant_to: Option<String>,
     pub(crate) older_rows: Option<Choice>,
@@ -103,7 +103,7 @@ fn wal_tables(settings: &Settings, extras: &Extras) -> Vec<(RelayTable, Need)> {
     if settings.dead_letter().is_used_table() {
         tables.push((RelayTable::DeadLetter, Need::Required));
     }
-    let is_pruned = extras.with_coverage || extras.is_partitioned || settings.retention().older_than.is_some();
+    let is_pruned = extras.with_prune || extras.is_partitioned || settings.retention().older_than.is_some();
     let coverage = if is_pruned {
         Need::Required
     } else if !tables.is_empty() && settings.checkpoint().is_beside_the_slot() {

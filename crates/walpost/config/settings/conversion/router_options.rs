@@ -127,13 +127,11 @@ impl Conversion<'_> {
                 taken.push(name);
             }
         }
-        for headers in [&section.constant_headers, &section.headers] {
-            for header in &headers.value.0 {
-                if let Some(reason) = header_name_error(&header.name, &taken) {
-                    self.findings.error(format!("{}.{}", headers.key, header.name), header.place, reason);
-                }
-                taken.push(&header.name);
+        for header in &section.headers.value.0 {
+            if let Some(reason) = header_name_error(&header.name, &taken) {
+                self.findings.error(format!("{}.{}", section.headers.key, header.name), header.place, reason);
             }
+            taken.push(&header.name);
         }
     }
 

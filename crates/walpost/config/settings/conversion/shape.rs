@@ -16,7 +16,7 @@ use crate::config::{raw, time_format};
 /// The parts of an outbox's records that its section defines.
 pub(super) struct Shaped {
     pub(super) shape: Shape,
-    /// `constant_headers`, and the headers of `[outbox.headers]` that have no placeholder.
+    /// The headers of `[outbox.headers]` that have no placeholder.
     pub(super) constant_headers: Vec<(String, String)>,
 }
 
@@ -24,8 +24,7 @@ impl Conversion<'_> {
     pub(super) fn shape(&mut self, section: &raw::Outbox, router: &Router) -> Shaped {
         let mut shape = Shape { merges_payload: section.merge_payload.value, ..Shape::default() };
         self.check_header_names(section, router);
-        let constants = section.constant_headers.value.0.iter();
-        let mut constant_headers = Vec::from_iter(constants.map(|header| (header.name.clone(), header.value.clone())));
+        let mut constant_headers = Vec::new();
         for header in &section.headers.value.0 {
             match Content::parse(&header.value) {
                 Ok(Content::Constant(value)) => constant_headers.push((header.name.clone(), value)),
