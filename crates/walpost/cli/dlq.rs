@@ -377,17 +377,7 @@ impl FromStr for Time {
 }
 
 fn ago(text: &str) -> Option<Duration> {
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
-    let (count, unit) = text.split_at(digits);
-    let seconds: u32 = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        "d" => 24 * 3600,
-        _ => return None,
-    };
-    let ago = Duration::from_secs(u64::from(seconds)).checked_mul(count.parse().ok()?)?;
-    (ago <= MAX_AGE).then_some(ago)
+    super::duration(text).ok().filter(|age| *age <= MAX_AGE)
 }
 
 #[cfg(test)]
@@ -410,7 +400,7 @@ mod tests {
             ("", None),
             ("2", None),
             ("h", None),
-            ("2 h", None),
+            ("2 h", ago(7200)),
             ("-2h", None),
             ("2mo", None),
             ("365250d", ago(365_250 * 24 * 3600)),
