@@ -128,7 +128,7 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
     spawn_local(status.clone().beat());
     spawn_local(stall::tell(status.clone(), Limits::of(&settings)));
     spawn_local(summary::log(status.clone()));
-    status.measurements().redactions = settings.redaction_matches();
+    status.lock().redactions = settings.redaction_matches();
     let is_drain = matches!(end, End::Drained(_));
     let started = start_http(&settings, &status);
     if started.is_err() || settings.http().listen().is_none() {
@@ -220,8 +220,8 @@ fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandE
     };
     let probe = (!settings.is_polling()).then(|| Probe::new(source.connection().clone(), source.slot().clone()));
     let options = server::Options {
-        token: settings.http_token().cloned(),
-        is_forwarded_from_loopback: settings.is_forwarded_from_loopback,
+        token: settings.http().token().cloned(),
+        is_forwarded_from_loopback: settings.http().is_forwarded_from_loopback(),
         is_polling: settings.is_polling(),
         route: Some(Route::of(settings)),
         dead_letters: Some(crate::operations::monitoring::dlq_listing::cache(settings)),

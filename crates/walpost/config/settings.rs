@@ -59,12 +59,8 @@ pub(crate) struct Settings {
     limits: Limits,
     guard: Guard,
     retry: Retry,
-    retry_limits: RetryLimits,
     stop_timeout: Duration,
     http: Http,
-    http_token: Option<HttpToken>,
-    /// `http.forwarded_from_loopback`.
-    pub(crate) is_forwarded_from_loopback: bool,
     log: Log,
 }
 
@@ -136,7 +132,7 @@ impl Settings {
         self.guard.rows_are_kept || self.source.fills_lost_slot
     }
 
-    /// Returns the retry backoff.
+    /// Returns the `[retry]` settings.
     #[must_use]
     pub(crate) fn retry(&self) -> Retry {
         self.retry
@@ -150,13 +146,8 @@ impl Settings {
 
     /// Returns the `[http]` settings.
     #[must_use]
-    pub(crate) fn http(&self) -> Http {
-        self.http
-    }
-
-    /// Returns `http.token`. It is not part of [`Http`], because that type is `Copy`.
-    pub(crate) fn http_token(&self) -> Option<&HttpToken> {
-        self.http_token.as_ref()
+    pub(crate) fn http(&self) -> &Http {
+        &self.http
     }
 
     /// Returns the `[log]` settings.
@@ -408,14 +399,20 @@ impl Limits {
     }
 }
 
-/// The bounds of the retry backoff.
+/// The bounds of the retry backoff, and the limits at which retries end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Retry {
     initial: Duration,
     max: Duration,
+    limits: RetryLimits,
 }
 
 impl Retry {
+    /// Returns the limits for a failing row and for a closed route.
+    pub(crate) fn limits(&self) -> RetryLimits {
+        self.limits
+    }
+
     /// Returns the delay before the first retry. It is at least one millisecond.
     #[must_use]
     pub(crate) fn initial(&self) -> Duration {
@@ -430,13 +427,25 @@ impl Retry {
 }
 
 /// The settings of the metrics and health endpoints.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Http {
     listen: Option<SocketAddr>,
     stalled_after: Duration,
+    token: Option<HttpToken>,
+    is_forwarded_from_loopback: bool,
 }
 
 impl Http {
+    /// Returns `http.token`.
+    pub(crate) fn token(&self) -> Option<&HttpToken> {
+        self.token.as_ref()
+    }
+
+    /// Returns `http.forwarded_from_loopback`.
+    pub(crate) fn is_forwarded_from_loopback(&self) -> bool {
+        self.is_forwarded_from_loopback
+    }
+
     /// Returns the listen address, or `None` if the server is disabled.
     #[must_use]
     pub(crate) fn listen(&self) -> Option<SocketAddr> {

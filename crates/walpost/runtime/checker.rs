@@ -82,7 +82,7 @@ impl Seen {
             Sign::WaitingRows => match status.poll() {
                 Some(poll) => Self::WaitingRows { open: 0, failed: 0, is_retrying: poll.retrying_rows > Some(0) },
                 None => {
-                    let DlqMeasurement { open, failed, .. } = status.measurements().dlq;
+                    let DlqMeasurement { open, failed, .. } = status.lock().dlq_entries;
                     Self::WaitingRows { open, failed, is_retrying: false }
                 }
             },
@@ -90,7 +90,7 @@ impl Seen {
                 let pressure = status.lock().server.usage.as_ref().map(|(usage, _)| Pressure::of(usage));
                 Self::SlotPressure(pressure.unwrap_or_default())
             }
-            Sign::Gaps => Self::Gaps(status.measurements().open_gaps),
+            Sign::Gaps => Self::Gaps(status.lock().open_gaps),
             Sign::Blockage => Self::Blockage(status.poll().is_some() && status.lock().link.is_none()),
         }
     }
@@ -111,12 +111,12 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         signs: BTreeMap::new(),
         differs_since: None,
     };
-    checker.status.measurements().dlq.can_defer = can_defer(&settings);
+    checker.status.lock().dlq_entries.can_defer = can_defer(&settings);
     let finding = Finding::warning(codes::CHECK_FAILED, "source.url", "cannot check the database", "");
     let mut upkeep = Upkeep::of(&settings, &checker.status, finding.clone());
     let _ = timeout(FIRST_DELAY, until_awaited(&checker.status)).await;
     let mut outcome = checker.round(&settings).await;
-    checker.status.measurements().has_checked = true;
+    checker.status.lock().has_checked = true;
     if let Err(error) = &outcome {
         log_finding!(&finding.cause(chain(error)));
     }
@@ -144,7 +144,7 @@ fn ends_by_itself(finding: &Finding) -> bool {
 }
 
 async fn until_awaited(status: &SharedStatus) {
-    while !status.measurements().awaits_checks {
+    while !status.lock().awaits_checks {
         sleep(FIRST_DELAY / 20).await;
     }
 }
@@ -186,7 +186,7 @@ impl Checker {
         {
             let sql = context.sql().await?;
             let holder = old_snapshot(sql, &table).await?;
-            self.status.measurements().old_snapshot = holder;
+            self.status.lock().old_snapshot = holder;
         }
         Ok(())
     }
@@ -232,7 +232,7 @@ impl Checker {
             && context.connected().is_some()
             && let Ok(DlqStatus::Open(tally)) = context.dlq().await
         {
-            self.status.measurements().dlq.queried = Some(QueriedCounts { counts: tally.counts, open, failed });
+            self.status.lock().dlq_entries.queried = Some(QueriedCounts { counts: tally.counts, open, failed });
         }
     }
 
@@ -244,7 +244,7 @@ impl Checker {
         let mut findings = self.idle_slots.observe(&found, primary, source.slot().as_str(), now);
         if source.is_for_standbys() {
             self.standbys.observe(found, now);
-            self.status.measurements().standbys = self.standbys.times(now);
+            self.status.lock().standbys = self.standbys.times(now);
             findings.extend(self.standbys.findings(now));
         }
         self.status.show_findings(STANDBYS, findings.clone(), false);

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_mins(2);
 pub(crate) async fn follow_topic(topic: walpost_kafka::DlqTopic, status: SharedStatus) {
     loop {
         sleep(CHECK_INTERVAL).await;
-        status.measurements().oldest_dead_letter = if has_open(&status) { topic.oldest_open() } else { None };
+        status.lock().oldest_dead_letter = if has_open(&status) { topic.oldest_open() } else { None };
     }
 }
 
@@ -55,7 +55,7 @@ async fn run(settings: &Settings, status: &SharedStatus) {
         sleep(CHECK_INTERVAL).await;
         let admin = kept.take();
         if !has_open(status) {
-            status.measurements().oldest_dead_letter = None;
+            status.lock().oldest_dead_letter = None;
             ended_at_last_read = None;
             upkeep.record(Ok(()));
             continue;
@@ -73,7 +73,7 @@ async fn run(settings: &Settings, status: &SharedStatus) {
         upkeep.record(read.as_ref().map(drop).map_err(String::clone));
         // After a failure, the last known time stays.
         if let Ok((admin, age)) = read {
-            status.measurements().oldest_dead_letter = age.map(|age| wall_clock().before(age));
+            status.lock().oldest_dead_letter = age.map(|age| wall_clock().before(age));
             ended_at_last_read = age.map(|_| ended);
             kept = Some(admin);
         }

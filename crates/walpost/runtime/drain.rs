@@ -68,7 +68,7 @@ impl Patience {
 
 /// Returns the position before which the relay in this process has settled and checkpointed all events, if it streams.
 fn settled_position(status: &SharedStatus) -> Option<Lsn> {
-    status.measurements().progress.map(|progress| progress.settled)
+    status.lock().progress.map(|progress| progress.settled)
 }
 
 async fn until_settled(status: &SharedStatus, end: Option<Lsn>) {
@@ -81,15 +81,16 @@ async fn until_settled(status: &SharedStatus, end: Option<Lsn>) {
 async fn await_checks(status: &SharedStatus) {
     const LIMIT: Duration = Duration::from_secs(20);
     let deadline = Instant::now() + LIMIT;
-    status.measurements().awaits_checks = true;
-    while !status.measurements().has_checked && Instant::now() < deadline {
+    status.lock().awaits_checks = true;
+    while !status.lock().has_checked && Instant::now() < deadline {
         sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Returns why the relay in this process is not ready.
 fn reasons(settings: &Settings, status: &SharedStatus) -> Vec<String> {
-    evaluate(&status.read(), status.table_work(), status.clock().now(), Limits::of(settings)).to_health().unready
+    let health = evaluate(&status.read(), status.clock().now(), Limits::of(settings));
+    health.unready.iter().map(ToString::to_string).collect()
 }
 
 /// Returns an error once `run --until` has stalled. A standby waits for its turn.
@@ -98,7 +99,7 @@ pub(crate) async fn until_stalled(settings: &Settings, status: &SharedStatus) ->
     loop {
         sleep(INTERVAL).await;
         patience.follow(status, true);
-        if status.measurements().takeover.role == Role::Standby {
+        if status.lock().takeover.role == Role::Standby {
             patience.renew();
         }
         if let Err(error) = patience.check(|| reasons(settings, status).join("; ")) {
@@ -172,14 +173,14 @@ impl Drain {
     pub(crate) async fn wait_for_own(&mut self, status: &SharedStatus) -> Result<(), CommandError> {
         loop {
             let own = settled_position(status);
-            let is_standby = status.measurements().takeover.role == Role::Standby;
+            let is_standby = status.lock().takeover.role == Role::Standby;
             // Until then, the relay may still refuse to start.
             let has_started = own.is_some() || is_standby || status.poll().is_some();
             if has_started && self.is_done(own).await? {
                 if !is_standby {
                     await_checks(status).await;
                 }
-                self.logged = status.measurements().findings.all();
+                self.logged = status.lock().findings.all();
                 return Ok(());
             }
             // A poller also publishes later rows, which are no progress of these.

@@ -38,7 +38,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let Some((mut assessment, at)) = measure(&settings, &status) else {
-            status.measurements().guard = None;
+            status.lock().guard = None;
             overflow = Overflow::default();
             continue;
         };
@@ -47,7 +47,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         }
         assessment.time_left = growth.time_left(at, assessment.amount, assessment.max);
         log(&assessment, at, &mut logged);
-        status.measurements().guard = Some(assessment);
+        status.lock().guard = Some(assessment);
         let usage = status.lock().server.usage.clone().filter(|_| settings.guard().drops_slot);
         if let Some((usage, at)) = usage
             && let Some(retained) = usage.retained()
@@ -65,7 +65,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
 
 /// Returns whether a backfill explains the growing slot. A standby cannot see whether the backfill makes progress.
 async fn is_backfilling(settings: &Settings, status: &SharedStatus) -> bool {
-    let advanced_at = status.measurements().backfill_advanced_at;
+    let advanced_at = status.lock().backfill_advanced_at;
     if advanced_at.is_some_and(|advanced_at| status.clock().now().since(advanced_at) < GRACE_PERIOD) {
         return true;
     }
@@ -80,7 +80,7 @@ async fn is_backfilling(settings: &Settings, status: &SharedStatus) -> bool {
 fn measure(settings: &Settings, status: &SharedStatus) -> Option<(Assessment, Moment)> {
     let now = status.clock().now();
     if settings.is_polling() {
-        let (rows, at) = status.measurements().pending_rows.filter(|(_, at)| now.since(*at) < COUNT_STALE_AFTER)?;
+        let (rows, at) = status.lock().pending_rows.filter(|(_, at)| now.since(*at) < COUNT_STALE_AFTER)?;
         // Rows that are parked behind a failed row fill the table too.
         let blocked = status.lock().dlq.as_ref().map_or(0, |dlq| dlq.open);
         return Some((Assessment::of_rows(settings.guard(), rows + blocked)?, at));

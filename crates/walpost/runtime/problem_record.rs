@@ -29,7 +29,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
     let mut next_write_at = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
-        let Some(walsender) = status.measurements().walsender.map(|walsender| walsender.pid()) else { continue };
+        let Some(walsender) = status.lock().walsender.map(|walsender| walsender.pid()) else { continue };
         let before = std::mem::take(&mut seen);
         seen = current(&settings, &status, &before);
         let problems = Vec::from_iter(seen.iter().filter(|problem| before.contains(problem)).cloned());
@@ -57,7 +57,7 @@ fn current(settings: &Settings, status: &SharedStatus, before: &[StoredProblem])
     let explains_stall = |finding: &Finding| {
         finding.is_error() && [codes::KAFKA_BROKER_UNREACHABLE, codes::TOPIC_TOO_FEW_REPLICAS].contains(&finding.code)
     };
-    let shown = status.measurements().findings.all();
+    let shown = status.lock().findings.all();
     findings.extend(shown.into_iter().map(|shown| shown.finding).filter(explains_stall));
     if findings.len() > 1 {
         findings.retain(|finding| finding.code != codes::SINK_STALLED);
@@ -82,6 +82,6 @@ fn current(settings: &Settings, status: &SharedStatus, before: &[StoredProblem])
 /// A record that the sink has refused at once has no report, so only its reason names the topic.
 fn topic_of(finding: &Finding, status: &SharedStatus) -> Option<String> {
     let cause = finding.cause.as_deref().filter(|_| finding.code == codes::ROWS_HELD)?;
-    let reported = status.measurements().failed_topic.clone().filter(|topic| cause.contains(&**topic));
+    let reported = status.lock().failed_topic.clone().filter(|topic| cause.contains(&**topic));
     reported.as_deref().or(quoted_topic(cause)).map(str::to_owned)
 }

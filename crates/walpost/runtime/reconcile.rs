@@ -44,7 +44,7 @@ pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), Co
                 wait = interval;
                 retry_wait = SHORT_WAIT;
             }
-            status.measurements().reconciliation = Some(result);
+            status.lock().reconciliation = Some(result);
         }
     })
 }

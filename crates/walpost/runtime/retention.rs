@@ -169,7 +169,7 @@ async fn round(
             }
         }
     }
-    status.measurements().kept_rows = Some(kept);
+    status.lock().kept_rows = Some(kept);
     Ok(Round::Finished)
 }
 

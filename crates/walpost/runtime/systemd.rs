@@ -25,7 +25,7 @@ pub(crate) async fn notify(status: SharedStatus, limits: Limits, mut stop: Stop)
     let interval = sd_notify::watchdog_enabled().map_or(INTERVAL, |timeout| (timeout / 2).min(INTERVAL));
     let mut change = Some(NotifyState::Ready);
     loop {
-        let health = health::evaluate(&status.read(), status.table_work(), status.clock().now(), limits);
+        let health = health::evaluate(&status.read(), status.clock().now(), limits);
         let mut states = vec![NotifyState::Status(health.state)];
         states.extend(change.take().into_iter().chain(health.dead.is_none().then_some(NotifyState::Watchdog)));
         if let Err(error) = sd_notify::notify(&states) {

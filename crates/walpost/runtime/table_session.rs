@@ -116,7 +116,7 @@ async fn end_stalled_read(settings: &Settings, status: &SharedStatus) -> Infalli
 /// earlier would ignore DLQ marks, so it could never get past a DLQ limit.
 async fn all_settled(exhausted: oneshot::Receiver<Lsn>, status: &SharedStatus) {
     let Ok(end) = exhausted.await else { return std::future::pending().await };
-    while status.read().last.is_none_or(|view| view.watermark < end) {
+    while status.lock().last.as_ref().is_none_or(|view| view.watermark < end) {
         // `SharedStatus` has no change notification, so poll it.
         sleep(POLL_INTERVAL).await;
     }

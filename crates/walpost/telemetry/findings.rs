@@ -131,13 +131,13 @@ impl Findings {
 impl SharedStatus {
     /// Shows the result of a check in place of its last one. The caller logs what is new.
     pub(crate) fn show_findings(&self, check: &'static str, findings: Vec<Finding>, is_rechecked: bool) {
-        self.measurements().findings.replace(check, findings, is_rechecked);
+        self.lock().findings.replace(check, findings, is_rechecked);
     }
 
     /// Like [`raise_once`], for a problem that a check reports too.
     #[cfg(feature = "kafka")]
     pub(crate) fn raise_unless_shown(&self, finding: Finding, lifetime: Lifetime) {
-        let shown = self.measurements().findings.all();
+        let shown = self.lock().findings.all();
         if !shown.iter().any(|known| known.finding.is_same_problem(&finding)) {
             log_finding!(&finding);
         }

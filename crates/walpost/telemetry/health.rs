@@ -15,7 +15,7 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::time::Moment;
 
 use super::closed_route;
-use super::status::{Phase, Snapshot, StreamSnapshot, TableWork};
+use super::status::{Phase, Snapshot, StreamSnapshot};
 use crate::config::Settings;
 
 /// How long the event loop may go without running before it counts as stuck. An idle loop runs every second.
@@ -48,12 +48,12 @@ impl Limits {
 }
 
 /// The result of a health check.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) struct Health {
     /// Why the relay is not live, or `None` if it is.
-    pub dead: Option<String>,
+    pub dead: Option<Finding>,
     /// Why the relay is not ready. Empty if it is ready.
-    pub unready: Vec<String>,
+    pub unready: Vec<Finding>,
     /// The name of the phase, or `holding` if the relay is streaming but rows are held.
     pub state: &'static str,
 }
@@ -72,34 +72,12 @@ impl Health {
     }
 }
 
-/// [`Health`] with typed reasons.
-#[derive(Debug, Clone)]
-pub(crate) struct Evaluation {
-    pub(crate) dead: Option<Finding>,
-    pub(crate) unready: Vec<Finding>,
-    pub(crate) state: &'static str,
-}
-
-impl Evaluation {
-    pub(crate) fn to_health(&self) -> Health {
-        Health {
-            dead: self.dead.as_ref().map(Finding::to_string),
-            unready: self.unready.iter().map(Finding::to_string).collect(),
-            state: self.state,
-        }
-    }
-}
-
 /// Evaluates the health of a relay from its status.
-pub(crate) fn evaluate(snapshot: &Snapshot, work: Option<TableWork>, now: Moment, limits: Limits) -> Evaluation {
+pub(crate) fn evaluate(snapshot: &Snapshot, now: Moment, limits: Limits) -> Health {
     let dead = dead(snapshot, now, limits.stuck_after);
     let mut unready = Vec::from_iter(dead.clone());
-    unready.extend(phase_reason(snapshot, work, now));
-    let mut state = match snapshot.phase {
-        Phase::Reconnecting(_) if work == Some(TableWork::Backfill) => "backfilling",
-        Phase::Reconnecting(_) if work == Some(TableWork::Fill) => "filling",
-        _ => snapshot.phase.word(),
-    };
+    unready.extend(phase_reason(snapshot, now));
+    let mut state = snapshot.phase.word();
     if let Some(stream) = &snapshot.link {
         let hold = held(stream, now);
         if hold.is_some() && state == Phase::Streaming.word() {
@@ -115,7 +93,7 @@ pub(crate) fn evaluate(snapshot: &Snapshot, work: Option<TableWork>, now: Moment
             unready.retain(|reason| reason.code != codes::SINK_STALLED);
         }
     }
-    Evaluation { dead, unready, state }
+    Health { dead, unready, state }
 }
 
 /// Returns a reason why the relay is not ready.
@@ -142,13 +120,13 @@ fn dead(snapshot: &Snapshot, now: Moment, limit: Duration) -> Option<Finding> {
     Some(reason(codes::PROCESS_STUCK, format!("the process is stuck: {part} has not run for {} s", age.as_secs())))
 }
 
-fn phase_reason(snapshot: &Snapshot, work: Option<TableWork>, now: Moment) -> Option<Finding> {
+fn phase_reason(snapshot: &Snapshot, now: Moment) -> Option<Finding> {
     Some(match &snapshot.phase {
         Phase::Streaming => return None,
         Phase::Starting => reason(codes::STARTING, "the relay is starting and has not streamed yet"),
         Phase::StandingBy(cause) => reason(codes::STANDING_BY, "standing by").because(cause),
-        Phase::Reconnecting(progress) if work == Some(TableWork::Backfill) => reason(codes::BACKFILLING, progress),
-        Phase::Reconnecting(progress) if work == Some(TableWork::Fill) => reason(codes::FILLING, progress),
+        Phase::Backfilling(progress) => reason(codes::BACKFILLING, progress),
+        Phase::Filling(progress) => reason(codes::FILLING, progress),
         Phase::Reconnecting(cause) => {
             let since = now.since(snapshot.down_since).as_secs();
             reason(codes::RECONNECTING, format!("this instance has been disconnected for {since} s")).because(cause)
@@ -174,12 +152,6 @@ fn is_held_by_route(stream: &StreamSnapshot) -> bool {
     stream.held_since.is_some() && closed.iter().any(|code| code.is_code_of(&failure.reason))
 }
 
-/// Returns the reasons why a streaming relay is stalled. If it is stalled and rows are held, that reason comes first.
-#[must_use]
-pub(crate) fn stalls(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<String> {
-    stall_findings(snapshot, now, limits).iter().map(Finding::to_string).collect()
-}
-
 /// Returns why a streaming relay does not deliver. Unlike its readiness, this includes a new outage while events wait.
 pub(crate) fn delivery_problems(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<Finding> {
     let Some(stream) = &snapshot.link else { return Vec::new() };
@@ -193,8 +165,8 @@ pub(crate) fn delivery_problems(snapshot: &Snapshot, now: Moment, limits: Limits
     problems
 }
 
-/// Like [`stalls`], with typed reasons.
-pub(super) fn stall_findings(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<Finding> {
+/// Returns the reasons why a streaming relay is stalled. If it is stalled and rows are held, that reason comes first.
+pub(crate) fn stalls(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<Finding> {
     let Some(stream) = &snapshot.link else { return Vec::new() };
     let stalls = stall_reasons(snapshot, stream, now, limits);
     held(stream, now).filter(|_| !stalls.is_empty()).into_iter().chain(stalls).collect()

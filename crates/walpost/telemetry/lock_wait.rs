@@ -63,9 +63,9 @@ fn record(status: &SharedStatus, wait: &LockWait) {
     let message = wait.to_string();
     let (code, message) = walpost_core::diagnostics::code::split(&message);
     tracing::warn!(code, table, blockers = ?wait.blockers, "{message}");
-    let is_connecting = matches!(status.lock().phase, Phase::Starting | Phase::Reconnecting(_));
-    if is_connecting {
-        status.enter(Phase::Reconnecting(wait.to_string()), None);
+    let phase = status.lock().phase.clone();
+    if phase == Phase::Starting || phase.awaits_stream() {
+        status.enter(Phase::Reconnecting(wait.to_string()));
         if let Some(pid) = wait.blockers.first() {
             let finding = Finding::error(codes::WAITING_FOR_LOCK, table.unwrap_or_default(), message, hint(*pid));
             status.show_findings(CONNECTING, vec![finding], true);

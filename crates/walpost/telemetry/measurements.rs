@@ -1,19 +1,12 @@
-//! The measurements that both modes share, apart from those in the public [`Snapshot`](super::status::Snapshot).
+//! The parts of the [`Snapshot`](super::status::Snapshot) that need a calculation or several fields.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::dlq::counts::DlqCounts;
 use walpost_core::problem::Problem;
-use walpost_core::time::{Moment, Timestamp};
-use walpost_events::redact::matches::Matches;
-use walpost_postgres::wal::report::{Report, Walsender};
-
-use super::findings::Findings;
-use super::guard::Assessment;
-use super::takeover::Takeover;
+use walpost_core::time::Timestamp;
 
 /// The upper bounds of the latency histogram's buckets, in microseconds.
 pub(super) const LATENCY_BOUNDS: [u64; 16] = {
@@ -40,51 +33,6 @@ pub(super) const LATENCY_BOUNDS: [u64; 16] = {
 
 /// The number of events over which [`Density`] averages, roughly.
 const DENSITY_EVENTS: u64 = 100_000;
-
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Measurements {
-    pub(super) publishing: Publishing,
-    /// In poll mode, the table's pending rows, and when they were counted.
-    pub(crate) pending_rows: Option<(u64, Moment)>,
-    /// Those of them that have not failed yet.
-    pub(crate) new_rows: u64,
-    /// In poll mode, the holder of a snapshot that slows the reads.
-    pub(crate) old_snapshot: Option<String>,
-    /// Set while the guard is on and has a current measurement.
-    pub(crate) guard: Option<Assessment>,
-    /// The redaction rules of each outbox that has any.
-    pub(crate) redactions: Vec<(String, Matches)>,
-    /// Set while spans are exported.
-    pub(super) spans: Option<SpanCounts>,
-    /// Set while a backfill publishes.
-    pub(super) backfill: Option<BackfillProgress>,
-    /// When a backfill last made progress.
-    pub(crate) backfill_advanced_at: Option<Moment>,
-    /// When this process last began an automatic fill.
-    pub(crate) filled_at: Option<Timestamp>,
-    /// For each reachable standby, how long it has lacked the failover slot.
-    pub(crate) standbys: Vec<(String, Duration)>,
-    /// The expired rows that the last round of `[retention]` kept.
-    pub(crate) kept_rows: Option<KeptRows>,
-    pub(crate) takeover: Takeover,
-    pub(crate) findings: Findings,
-    /// Whether the first round of the relay's checks has ended.
-    pub(crate) has_checked: bool,
-    /// Whether a drain has ended, and waits only for that round.
-    pub(crate) awaits_checks: bool,
-    /// While the relay streams, its progress, and the process that serves the stream.
-    pub(crate) progress: Option<Report>,
-    pub(crate) walsender: Option<Walsender>,
-    pub(crate) dlq: DlqMeasurement,
-    /// The number of gaps that the relay's last check of its outboxes has found.
-    pub(crate) open_gaps: usize,
-    /// The topic of the last record that has failed.
-    pub(crate) failed_topic: Option<Arc<str>>,
-    /// When the oldest open dead letter was written, if that is known.
-    pub(crate) oldest_dead_letter: Option<Timestamp>,
-    /// The last round of `[reconcile]`.
-    pub(crate) reconciliation: Option<Reconciliation>,
-}
 
 /// The open entries of the DLQ in WAL mode. The session counts them itself, but only a query shows whether a parked row
 /// is behind a deferred one.

@@ -17,12 +17,10 @@ use walpost_postgres::admin::usage::{SlotUsage, Usage};
 
 use super::findings::Shown;
 use super::guard::Assessment;
-use super::health::{Evaluation, Health, Limits, evaluate, has_lasted};
+use super::health::{Health, Limits, evaluate, has_lasted};
 use super::lag::behind;
-use super::measurements::Measurements;
 use super::process::{self, Process};
-use super::server::wall_clock;
-use super::status::{Phase, PollSnapshot, SharedStatus, Snapshot};
+use super::status::{Phase, Snapshot};
 use super::takeover::Role;
 use crate::report::Events;
 
@@ -59,48 +57,32 @@ pub(crate) struct Facts<'a> {
     now: Moment,
     wall: Timestamp,
     health: Health,
-    evaluation: Evaluation,
     process: Option<Process>,
-    lossy_values: u64,
-    poll: Option<PollSnapshot>,
-    measurements: Measurements,
 }
 
 impl<'a> Facts<'a> {
     /// Collects the inputs for one request.
     #[must_use]
     pub(crate) fn new(snapshot: &'a Snapshot, about: &'a About, now: Moment, wall: Timestamp) -> Self {
-        let evaluation = evaluate(snapshot, None, now, about.limits);
-        let health = evaluation.to_health();
-        let (process, measurements) = (process::read(), Measurements::default());
-        Self { snapshot, about, now, wall, health, evaluation, process, lossy_values: 0, poll: None, measurements }
-    }
-
-    /// Collects all current inputs. `snapshot` must come from `status`.
-    pub(crate) fn of(status: &SharedStatus, snapshot: &'a Snapshot, about: &'a About) -> Self {
-        let facts = Self::new(snapshot, about, status.clock().now(), wall_clock());
-        let measurements = status.measurements().clone();
-        let poll = status.poll();
-        let mut evaluation = evaluate(snapshot, status.table_work(), facts.now, about.limits);
+        let mut health = evaluate(snapshot, now, about.limits);
         // An outage that the sink reports has its own reason.
-        if evaluation.unready.is_empty() || snapshot.sink_outage.is_none() {
-            evaluation.unready.splice(..0, measurements.takeover.failures());
+        if health.is_ready() || snapshot.sink_outage.is_none() {
+            health.unready.splice(..0, snapshot.takeover.failures());
         }
         // A rollout of polling instances waits for their readiness.
-        if poll.is_some() && evaluation.unready.is_empty() {
-            evaluation.unready.extend(measurements.takeover.pending());
+        if snapshot.poll.is_some() && health.is_ready() {
+            health.unready.extend(snapshot.takeover.pending());
         }
-        let health = evaluation.to_health();
-        Self { health, evaluation, lossy_values: status.lossy_values(), poll, measurements, ..facts }
+        Self { snapshot, about, now, wall, health, process: process::read() }
     }
 
     /// Returns why this instance must not replace another, if there is a reason.
     pub(crate) fn takeover_obstacle(&self) -> Option<Finding> {
-        let takeover = &self.measurements.takeover;
+        let takeover = &self.snapshot.takeover;
         if takeover.role == Role::Standby && matches!(self.snapshot.phase, Phase::Reconnecting(_)) {
-            return self.evaluation.unready.first().cloned();
+            return self.health.unready.first().cloned();
         }
-        self.evaluation.dead.clone().or_else(|| takeover.failures().next()).or_else(|| takeover.pending())
+        self.health.dead.clone().or_else(|| takeover.failures().next()).or_else(|| takeover.pending())
     }
 
     /// Returns the result of the health check.
@@ -113,12 +95,12 @@ impl<'a> Facts<'a> {
     #[must_use]
     pub(crate) fn behind_seconds(&self) -> Option<f64> {
         // A standby that loses its connection knows nothing about the active instance's lag.
-        if self.measurements.takeover.role == Role::Standby {
+        if self.snapshot.takeover.role == Role::Standby {
             return None;
         }
         // A poller's age of its oldest row comes from a sweep, and that row may have been sent since.
         if self.snapshot.link.is_some()
-            && matches!(self.measurements.pending_rows, Some((0, at)) if self.now.since(at) < EMPTY_FOR)
+            && matches!(self.snapshot.pending_rows, Some((0, at)) if self.now.since(at) < EMPTY_FOR)
         {
             return Some(0.0);
         }
@@ -136,7 +118,7 @@ impl<'a> Facts<'a> {
     pub(crate) fn oldest_pending_seconds(&self) -> Option<f64> {
         let age =
             |time: Option<Timestamp>| time.and_then(|time| self.wall.since(time)).unwrap_or_default().as_secs_f64();
-        let seen = match self.poll {
+        let seen = match self.snapshot.poll {
             Some(poll) => poll.oldest_pending?,
             None => self.snapshot.last.as_ref().and_then(|view| view.oldest_unsettled),
         };
@@ -145,48 +127,48 @@ impl<'a> Facts<'a> {
 
     /// Returns the number of events that are not settled. In WAL mode, those that were not received are estimated.
     pub(crate) fn pending_events(&self) -> Option<f64> {
-        if let Some((rows, counted_at)) = self.measurements.pending_rows {
+        if let Some((rows, counted_at)) = self.snapshot.pending_rows {
             return (self.now.since(counted_at) < COUNT_STALE_AFTER).then(|| number(rows));
         }
         let view = self.behind_seconds().and(self.snapshot.last.as_ref())?;
         let unreceived = self.usage().map_or(0, |usage| usage.flushed.bytes_since(view.received));
-        Some(number(view.pending.records as u64 + self.measurements.publishing.density.events_in(unreceived)))
+        Some(number(view.pending.records as u64 + self.snapshot.publishing.density.events_in(unreceived)))
     }
 
     /// Returns the counts of the events that are not published, apart from their age and their rate.
     pub(crate) fn events(&self) -> Events {
         let pending = self.pending_events().filter(|_| self.snapshot.link.is_some()).map(Events::count);
-        let Some(poll) = self.poll else {
-            let dlq = self.snapshot.dlq.as_ref().map(|_| self.measurements.dlq.counts()).unwrap_or_default();
+        let Some(poll) = self.snapshot.poll else {
+            let dlq = self.snapshot.dlq.as_ref().map(|_| self.snapshot.dlq_entries.counts()).unwrap_or_default();
             return Events { pending, dlq, is_estimate: true, ..Events::default() };
         };
         let counts = Events::of_table(poll.dead_rows, poll.retrying_rows.unwrap_or(0), poll.parked_rows);
-        Events { pending: pending.map(|_| self.measurements.new_rows), ..counts }
+        Events { pending: pending.map(|_| self.snapshot.new_rows), ..counts }
     }
 
     pub(crate) fn circuit_breaker(&self) -> &'static str {
-        self.measurements.publishing.breaker.name()
+        self.snapshot.publishing.breaker.name()
     }
 
     /// Returns why the relay is not live.
     pub(crate) fn dead(&self) -> Option<&Finding> {
-        self.evaluation.dead.as_ref()
+        self.health.dead.as_ref()
     }
 
     /// Returns why the relay is not ready.
     pub(crate) fn reasons(&self) -> &[Finding] {
-        &self.evaluation.unready
+        &self.health.unready
     }
 
     /// Returns the problems that leave the relay ready, but make `walpost status` fail.
     pub(crate) fn warnings(&self) -> Vec<Finding> {
-        let guard = self.measurements.guard.as_ref().and_then(Assessment::warning);
-        let reconciliation = self.measurements.reconciliation.as_ref().and_then(|last| last.problem.clone());
+        let guard = self.snapshot.guard.as_ref().and_then(Assessment::warning);
+        let reconciliation = self.snapshot.reconciliation.as_ref().and_then(|last| last.problem.clone());
         guard.into_iter().chain(reconciliation.map(|problem| Finding::of(Severity::Warning, "", problem))).collect()
     }
 
     pub(crate) fn findings(&self) -> Vec<Shown> {
-        self.measurements.findings.all()
+        self.snapshot.findings.all()
     }
 
     /// Returns every lasting condition: the findings, the warnings, and the reasons that are not a passing state.
@@ -275,7 +257,7 @@ impl Values<'_> {
 #[must_use]
 pub(crate) fn render(facts: &Facts<'_>) -> String {
     let mut families: Vec<_> = METRICS.iter().filter_map(|metric| family(metric, facts)).collect();
-    families.push(latency::family(&facts.measurements.publishing.latency));
+    families.push(latency::family(&facts.snapshot.publishing.latency));
     let mut text = String::new();
     // The encoder rejects only a family without a name or without samples.
     if TextEncoder::new().encode_utf8(&families, &mut text).is_err() {

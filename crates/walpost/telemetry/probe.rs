@@ -101,8 +101,8 @@ struct Progress {
 
 /// Returns the progress of a relay that streams, unless its event loop hangs.
 fn progress(status: &SharedStatus) -> Option<Progress> {
-    let measurements = status.measurements();
-    let progress = Progress { walsender: measurements.walsender?, report: measurements.progress? };
+    let snapshot = status.lock();
+    let progress = Progress { walsender: snapshot.walsender?, report: snapshot.progress? };
     (status.since_beat() < INTERVAL).then_some(progress)
 }
 

@@ -17,7 +17,7 @@ use walpost_core::wal::traffic::Traffic;
 use walpost_postgres::wal::report::Report;
 
 use super::measurements::{BackfillProgress, Publishing};
-use super::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot, TableWork, Totals};
+use super::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot, Totals};
 use super::traces::Tracer;
 
 /// How often a running event loop updates the shared status.
@@ -120,7 +120,7 @@ impl Recorder {
 
     /// Remembers the topic of a record that has failed.
     pub(crate) fn failed_in(&self, topic: Option<Arc<str>>) {
-        self.status.measurements().failed_topic = topic;
+        self.status.lock().failed_topic = topic;
     }
 
     fn end_sink_outage(&mut self, is_proven: bool) {
@@ -196,7 +196,7 @@ impl Recorder {
         self.checkpoint_due_since = None;
         self.unreadable_requests = None;
         self.copy(session, self.status.clock().now());
-        self.enter(Phase::Streaming);
+        self.status.enter(Phase::Streaming);
     }
 
     /// Records the end of a session, before it is known whether another will follow.
@@ -208,15 +208,16 @@ impl Recorder {
         self.past_rate_limited += session.rate_limited();
         self.tracer.iter_mut().for_each(Tracer::forget_open);
         self.past_traffic.absorb(session.traffic());
-        self.status.lock().traffic = Arc::from(self.past_traffic.flows());
         self.stream = None;
-        self.status.set_durable(None);
-        self.status.measurements().progress = None;
-        self.status.lock().link = None;
+        let mut snapshot = self.status.lock();
+        snapshot.traffic = Arc::from(self.past_traffic.flows());
+        snapshot.durable = None;
+        snapshot.progress = None;
+        snapshot.link = None;
         // The reason may have been reported before the session finished draining.
-        if !matches!(self.status.lock().phase, Phase::Reconnecting(_)) {
-            self.status.lock().down_since = now;
-            self.enter(Phase::Reconnecting("the connection has just ended".to_owned()));
+        if !snapshot.phase.awaits_stream() {
+            snapshot.down_since = now;
+            snapshot.phase = Phase::Reconnecting("the connection has just ended".to_owned());
         }
     }
 
@@ -224,38 +225,38 @@ impl Recorder {
     pub(crate) fn reconnecting(&mut self, cause: &'static str, reason: &str) {
         *self.totals.reconnects.entry(cause).or_default() += 1;
         self.status.lock().totals.clone_from(&self.totals);
-        self.enter(Phase::Reconnecting(reason.to_owned()));
+        self.status.enter(Phase::Reconnecting(reason.to_owned()));
     }
 
     /// Sets the circuit breaker's state between two sessions. In exactly-once mode, a failing broker ends the session,
     /// so the pause is the one before the next.
     pub(crate) fn set_breaker(&mut self, breaker: Breaker) {
         self.publishing.set_breaker(breaker);
-        self.status.measurements().publishing.clone_from(&self.publishing);
+        self.status.lock().publishing.clone_from(&self.publishing);
     }
 
     /// Records the progress of a backfill.
     pub(crate) fn backfilling(&mut self, progress: &str) {
         let reason = format!("streaming starts after the backfill: {progress}");
-        self.status.enter(Phase::Reconnecting(reason), Some(TableWork::Backfill));
+        self.status.enter(Phase::Backfilling(reason));
     }
 
     /// Records the progress of an automatic fill.
     pub(crate) fn filling(&mut self, progress: &str) {
         let reason = format!("the slot was lost, and streaming resumes after the fill: {progress}");
-        self.status.enter(Phase::Reconnecting(reason), Some(TableWork::Fill));
+        self.status.enter(Phase::Filling(reason));
     }
 
     /// Shows the rows and the counters of a running backfill.
     pub(crate) fn backfill_progress(&self, progress: BackfillProgress, backfill: &Totals) {
-        self.status.measurements().backfill = Some(progress);
+        self.status.lock().backfill = Some(progress);
         self.table_session_progress(backfill);
     }
 
     /// Keeps the counters of a backfill's session that has ended.
     pub(crate) fn backfill_ended(&mut self, session: &Session, backfill: &Totals) {
         self.past_traffic.absorb(session.traffic());
-        self.status.measurements().backfill = None;
+        self.status.lock().backfill = None;
         self.table_session_ended(backfill);
     }
 
@@ -284,11 +285,11 @@ impl Recorder {
     /// Records that another process holds the slot.
     pub(crate) fn standing_by(&mut self, reason: &str) {
         self.set_breaker(Breaker::Closed);
-        self.enter(Phase::StandingBy(reason.to_owned()));
-        self.status.measurements().reconciliation = None;
+        self.status.enter(Phase::StandingBy(reason.to_owned()));
         let mut snapshot = self.status.lock();
         snapshot.down_since = self.status.clock().now();
         // Only the active instance keeps these current.
+        snapshot.reconciliation = None;
         snapshot.dlq = None;
         snapshot.sink_outage = None;
         snapshot.marks_unread = None;
@@ -304,11 +305,7 @@ impl Recorder {
 
     /// Records that the relay is exiting.
     pub(crate) fn stopping(&mut self) {
-        self.enter(Phase::Stopping);
-    }
-
-    fn enter(&self, phase: Phase) {
-        self.status.enter(phase, None);
+        self.status.enter(Phase::Stopping);
     }
 
     fn copy(&mut self, session: &Session, now: Moment) {
@@ -335,13 +332,11 @@ impl Recorder {
             self.status.lock().traffic = Arc::from(all.flows());
         }
         let dlq = DlqSnapshot { open: session.open_dead_letters(), parked_keys: session.parked_keys() as u64 };
-        self.status.set_durable(Some((session.durable_position(), dlq.open)));
-        let mut measurements = self.status.measurements();
-        measurements.dlq.open = dlq.open;
-        measurements.dlq.failed = session.failed_dead_letters();
-        drop(measurements);
         self.copy_progress(session, &stream.view);
         let mut snapshot = self.status.lock();
+        snapshot.durable = Some((session.durable_position(), dlq.open));
+        snapshot.dlq_entries.open = dlq.open;
+        snapshot.dlq_entries.failed = session.failed_dead_letters();
         snapshot.dlq = Some(dlq);
         snapshot.totals.clone_from(&self.totals);
         snapshot.checkpointed_at = self.checkpointed_at;
@@ -354,14 +349,14 @@ impl Recorder {
     }
 
     fn copy_progress(&self, session: &Session, view: &View) {
-        let mut measurements = self.status.measurements();
+        let mut snapshot = self.status.lock();
         let settled = session.settled_position();
         let unsaved = view.last_settled.filter(|_| settled < view.watermark);
         // While checkpoints fail, later events are delivered, but the same one is the oldest.
-        let known = measurements.progress.filter(|before| before.settled == settled).and_then(|before| before.oldest);
+        let known = snapshot.progress.filter(|before| before.settled == settled).and_then(|before| before.oldest);
         let first = session.first_pending().filter(|first| first.commit_lsn == settled);
         let row = first.and_then(|first| u32::try_from(first.ordinal).ok()).unwrap_or(0);
-        measurements.progress = Some(Report { settled, row, oldest: known.or(unsaved).or(view.oldest_unsettled) });
+        snapshot.progress = Some(Report { settled, row, oldest: known.or(unsaved).or(view.oldest_unsettled) });
     }
 
     /// Updates the shared measurements. `retries` is the breaker's state by the failed records alone. An unreachable

@@ -182,7 +182,7 @@ impl Handler {
 
     fn with_facts<T>(&self, read: impl FnOnce(&Snapshot, &Facts<'_>) -> T) -> T {
         let snapshot = self.status.read();
-        read(&snapshot, &Facts::of(&self.status, &snapshot, &self.about))
+        read(&snapshot, &Facts::new(&snapshot, &self.about, self.status.clock().now(), wall_clock()))
     }
 
     fn history(&self) -> MutexGuard<'_, History> {

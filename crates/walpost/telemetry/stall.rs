@@ -24,7 +24,7 @@ pub(crate) async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let snapshot = status.read();
-        let reasons = health::stall_findings(&snapshot, status.clock().now(), limits);
+        let reasons = health::stalls(&snapshot, status.clock().now(), limits);
         if logged.add(&reasons) {
             let reason = Vec::from_iter(reasons.iter().map(Finding::to_string)).join("; ");
             tracing::warn!(code = "delivery_stalled", reason, "delivery is stalled");

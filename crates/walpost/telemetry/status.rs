@@ -11,13 +11,17 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, View};
 use walpost_core::wal::traffic::Flow;
+use walpost_events::redact::matches::Matches;
 use walpost_postgres::admin::usage::Usage;
 use walpost_postgres::poll::waiting::ParkedRows;
+use walpost_postgres::wal::report::{Report, Walsender};
 
 use super::clock::Clock;
+use super::findings::Findings;
+use super::guard::Assessment;
 use super::horizon::Horizon;
-use super::measurements::Measurements;
-use super::takeover::Role;
+use super::measurements::{BackfillProgress, DlqMeasurement, KeptRows, Publishing, Reconciliation, SpanCounts};
+use super::takeover::{Role, Takeover};
 
 /// How often the event loop's thread records a heartbeat.
 const BEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,21 +38,8 @@ struct Shared {
     /// The time of the last heartbeat, in milliseconds since the clock's origin.
     beat_at: AtomicU64,
     turned_at: AtomicU64,
-    table_work: Mutex<Option<TableWork>>,
-    /// Values that records did not preserve, since the process started.
     lossy_values: AtomicU64,
-    /// While the relay streams: its durable position, and its number of open dead letters at that time.
-    durable: Mutex<Option<(Lsn, u64)>>,
-    poll: Mutex<Option<PollSnapshot>>,
-    measurements: Mutex<Measurements>,
     snapshot: Mutex<Snapshot>,
-}
-
-/// What publishes rows from the tables while the stream waits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TableWork {
-    Backfill,
-    Fill,
 }
 
 /// The measurements that only poll mode has.
@@ -65,7 +56,7 @@ pub(crate) struct PollSnapshot {
 }
 
 /// The relay's status at one point in time.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Snapshot {
     /// When the event loop's thread last ran.
     pub beat_at: Moment,
@@ -73,8 +64,6 @@ pub(crate) struct Snapshot {
     pub turned_at: Moment,
     /// The current phase.
     pub phase: Phase,
-    /// When the current phase began.
-    pub phase_since: Moment,
     /// The current session, if there is one.
     pub link: Option<StreamSnapshot>,
     /// When the relay last streamed or stood by, or when it started if it has done neither.
@@ -95,17 +84,69 @@ pub(crate) struct Snapshot {
     pub marks_unread: Option<(Option<Arc<str>>, Moment)>,
     /// The DLQ counts, once a session has started.
     pub dlq: Option<DlqSnapshot>,
+    /// Values that records did not preserve, since the process started.
+    pub lossy_values: u64,
+    /// While the relay streams: its durable position, and its number of open dead letters at that time.
+    pub durable: Option<(Lsn, u64)>,
+    /// Set once the relay has started to poll.
+    pub poll: Option<PollSnapshot>,
+    pub(super) publishing: Publishing,
+    /// In poll mode, the table's pending rows, and when they were counted.
+    pub pending_rows: Option<(u64, Moment)>,
+    /// Those of them that have not failed yet.
+    pub new_rows: u64,
+    /// In poll mode, the holder of a snapshot that slows the reads.
+    pub old_snapshot: Option<String>,
+    /// Set while the guard is on and has a current measurement.
+    pub guard: Option<Assessment>,
+    /// The redaction rules of each outbox that has any.
+    pub redactions: Vec<(String, Matches)>,
+    /// Set while spans are exported.
+    pub(super) spans: Option<SpanCounts>,
+    /// Set while a backfill publishes.
+    pub(super) backfill: Option<BackfillProgress>,
+    /// When a backfill last made progress.
+    pub backfill_advanced_at: Option<Moment>,
+    /// When this process last began an automatic fill.
+    pub filled_at: Option<Timestamp>,
+    /// For each reachable standby, how long it has lacked the failover slot.
+    pub standbys: Vec<(String, Duration)>,
+    /// The expired rows that the last round of `[retention]` kept.
+    pub kept_rows: Option<KeptRows>,
+    pub takeover: Takeover,
+    pub findings: Findings,
+    /// Whether the first round of the relay's checks has ended.
+    pub has_checked: bool,
+    /// Whether a drain has ended, and waits only for that round.
+    pub awaits_checks: bool,
+    /// While the relay streams, its progress, and the process that serves the stream.
+    pub progress: Option<Report>,
+    pub walsender: Option<Walsender>,
+    pub dlq_entries: DlqMeasurement,
+    /// The number of gaps that the relay's last check of its outboxes has found.
+    pub open_gaps: usize,
+    /// The topic of the last record that has failed.
+    pub failed_topic: Option<Arc<str>>,
+    /// When the oldest open dead letter was written, if that is known.
+    pub oldest_dead_letter: Option<Timestamp>,
+    /// The last round of `[reconcile]`.
+    pub reconciliation: Option<Reconciliation>,
 }
 
 /// The phase of a relay's life cycle.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The relay has not streamed yet.
+    #[default]
     Starting,
     /// Another process holds the slot, as the message explains.
     StandingBy(String),
-    /// The stream is down for the given reason: the relay is reconnecting, or a backfill or a fill is running.
+    /// The stream is down for the given reason.
     Reconnecting(String),
+    /// The stream waits for a backfill, whose progress this is.
+    Backfilling(String),
+    /// The stream waits for an automatic fill, whose progress this is.
+    Filling(String),
     /// The relay is streaming.
     Streaming,
     /// The relay is exiting because of a stop request or an error.
@@ -183,30 +224,11 @@ impl SharedStatus {
     #[must_use]
     pub(crate) fn new(clock: Clock) -> Self {
         let now = clock.now();
-        let snapshot = Snapshot {
-            beat_at: now,
-            turned_at: now,
-            phase: Phase::Starting,
-            phase_since: now,
-            link: None,
-            down_since: now,
-            last: None,
-            totals: Totals::default(),
-            traffic: Arc::new([]),
-            checkpointed_at: None,
-            server: ServerSnapshot::default(),
-            sink_outage: None,
-            marks_unread: None,
-            dlq: None,
-        };
+        let snapshot = Snapshot { down_since: now, ..Snapshot::default() };
         let shared = Shared {
             beat_at: AtomicU64::new(millis(now)),
             turned_at: AtomicU64::new(millis(now)),
-            table_work: Mutex::new(None),
             lossy_values: AtomicU64::new(0),
-            durable: Mutex::default(),
-            poll: Mutex::default(),
-            measurements: Mutex::default(),
             snapshot: Mutex::new(snapshot),
         };
         Self { clock, shared: Arc::new(shared) }
@@ -225,6 +247,7 @@ impl SharedStatus {
         let moment = |stamp: &AtomicU64| Moment::since_origin(Duration::from_millis(stamp.load(Ordering::Relaxed)));
         snapshot.beat_at = moment(&self.shared.beat_at);
         snapshot.turned_at = moment(&self.shared.turned_at);
+        snapshot.lossy_values = self.shared.lossy_values.load(Ordering::Relaxed);
         snapshot
     }
 
@@ -251,30 +274,14 @@ impl SharedStatus {
         self.shared.lossy_values.fetch_add(count, Ordering::Relaxed);
     }
 
-    pub(super) fn lossy_values(&self) -> u64 {
-        self.shared.lossy_values.load(Ordering::Relaxed)
-    }
-
     /// Returns the streaming relay's durable position, and its number of open dead letters at that time.
     pub(crate) fn durable(&self) -> Option<(Lsn, u64)> {
-        *self.shared.durable.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn set_durable(&self, durable: Option<(Lsn, u64)>) {
-        *self.shared.durable.lock().unwrap_or_else(PoisonError::into_inner) = durable;
+        self.lock().durable
     }
 
     /// Returns the measurements of a relay that has started to poll.
     pub(crate) fn poll(&self) -> Option<PollSnapshot> {
-        *self.shared.poll.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn set_poll(&self, poll: PollSnapshot) {
-        *self.shared.poll.lock().unwrap_or_else(PoisonError::into_inner) = Some(poll);
-    }
-
-    pub(crate) fn measurements(&self) -> MutexGuard<'_, Measurements> {
-        self.shared.measurements.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lock().poll
     }
 
     /// Records an iteration of a session's driver.
@@ -282,27 +289,19 @@ impl SharedStatus {
         self.shared.turned_at.store(millis(now), Ordering::Relaxed);
     }
 
-    /// Enters a phase. Table work counts as [`Phase::Reconnecting`], because that released enum cannot gain a variant.
-    pub(crate) fn enter(&self, phase: Phase, work: Option<TableWork>) {
-        if work.is_some() || phase == Phase::Streaming {
-            self.measurements().takeover.role = Role::Active;
-        } else if matches!(phase, Phase::StandingBy(_)) {
-            self.measurements().takeover.role = Role::Standby;
-        }
+    /// Enters a phase, and takes the role that it implies.
+    pub(crate) fn enter(&self, phase: Phase) {
         let mut snapshot = self.lock();
-        let before =
-            std::mem::replace(&mut *self.shared.table_work.lock().unwrap_or_else(PoisonError::into_inner), work);
-        if snapshot.phase.word() != phase.word() || before != work {
-            snapshot.phase_since = self.clock.now();
+        match phase {
+            Phase::Streaming | Phase::Backfilling(_) | Phase::Filling(_) => snapshot.takeover.role = Role::Active,
+            Phase::StandingBy(_) => snapshot.takeover.role = Role::Standby,
+            Phase::Starting | Phase::Reconnecting(_) | Phase::Stopping => {}
         }
         snapshot.phase = phase;
     }
 
-    /// Returns the work that the stream waits for, if there is any.
-    pub(crate) fn table_work(&self) -> Option<TableWork> {
-        *self.shared.table_work.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
+    /// Locks the status. The lock is not reentrant, so do not use this handle again while the guard lives. Only
+    /// [`read`](Self::read) fills in the heartbeats and the lossy values, which are written without the lock.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Snapshot> {
         self.shared.snapshot.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -316,9 +315,16 @@ impl Phase {
             Self::Starting => "starting",
             Self::StandingBy(_) => "standing_by",
             Self::Reconnecting(_) => "reconnecting",
+            Self::Backfilling(_) => "backfilling",
+            Self::Filling(_) => "filling",
             Self::Streaming => "streaming",
             Self::Stopping => "stopping",
         }
+    }
+
+    /// Returns whether the stream is down for a known reason, and will resume.
+    pub(super) fn awaits_stream(&self) -> bool {
+        matches!(self, Self::Reconnecting(_) | Self::Backfilling(_) | Self::Filling(_))
     }
 }
 

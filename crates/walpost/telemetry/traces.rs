@@ -104,7 +104,7 @@ impl Tracer {
     ) {
         let Some(open) = self.open.remove(&delivery.ticket) else { return };
         let Ok(slot) = self.queue.try_reserve() else {
-            self.status.measurements().spans.get_or_insert_default().dropped += SPANS;
+            self.status.lock().spans.get_or_insert_default().dropped += SPANS;
             return;
         };
         let failure = delivery.outcome.as_ref().err();
@@ -115,7 +115,7 @@ impl Tracer {
     /// Drops the spans of the records that a session left unreported.
     pub(super) fn forget_open(&mut self) {
         let attempts = std::mem::take(&mut self.open).len() as u64;
-        self.status.measurements().spans.get_or_insert_default().dropped += attempts * SPANS;
+        self.status.lock().spans.get_or_insert_default().dropped += attempts * SPANS;
     }
 
     fn next_id(&mut self) -> u64 {

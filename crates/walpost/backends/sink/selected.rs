@@ -272,7 +272,7 @@ fn retries(settings: &Settings) -> Retries {
         ceiling = ceiling.min(POLL_RETRY_CEILING);
         let configured = Some(settings.poll().settings.max_attempts).filter(|attempts| *attempts < u32::MAX);
         ambiguous_attempts = configured.unwrap_or(AMBIGUOUS_ATTEMPTS);
-    } else if settings.retry_limits().row != RetryLimit::default() {
+    } else if settings.retry().limits().row != RetryLimit::default() {
         // The session applies that limit.
         ambiguous_attempts = 1;
     }

@@ -87,7 +87,7 @@ async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<Line>, Co
             Line::new("hint", Hint::new("to check the database, run: ").walpost("status")),
         ]
     };
-    let response = match endpoint::fetch(address, DATA_PATH, settings.http_token()).await {
+    let response = match endpoint::fetch(address, DATA_PATH, settings.http().token()).await {
         Ok(response) => response,
         Err(FetchError::Unreachable(reason)) => return Ok(unavailable(&reason)),
         Err(FetchError::Unresponsive) => return Ok(unavailable("the request timed out")),

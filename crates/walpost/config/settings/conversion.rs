@@ -65,8 +65,7 @@ pub(in crate::config) fn from_file(
     let dead_letter = conversion.dead_letter(file, sink.as_ref());
     let checkpoint = conversion.checkpoint(file, sink.as_ref(), name.as_deref());
     conversion.reject_postgres_dlq_with_transactions(file);
-    let retry = conversion.retry(&file.retry);
-    let retry_limits = conversion.retry_limits(file);
+    let retry = conversion.retry(file);
     let reconcile = conversion.reconcile(file);
     let mut poll = conversion.poll(file, limits.zip(retry).zip(dead_letter.as_ref()).map(|((a, b), c)| (a, b, c)));
     if let (Some(poll), Some(Sink::Destination(destination))) = (&mut poll, &sink) {
@@ -75,7 +74,6 @@ pub(in crate::config) fn from_file(
     let is_polling = file.source.mode.value == raw::poll::Mode::Poll;
     let stop_timeout = conversion.millis(&file.stop.timeout_ms, 0, MAX_MILLIS);
     let http = conversion.http(&file.http);
-    let http_token = conversion.http_token(&file.http.token);
     let log = conversion.log(&file.log);
     let settings = Settings {
         name: name?,
@@ -92,12 +90,9 @@ pub(in crate::config) fn from_file(
         limits: limits?,
         guard: guard?,
         retry: retry?,
-        retry_limits,
         reconcile: reconcile?,
         stop_timeout: stop_timeout?,
         http: http?,
-        http_token: http_token?,
-        is_forwarded_from_loopback: file.http.forwarded_from_loopback.value,
         log: log?,
     };
     if is_polling {
@@ -204,7 +199,9 @@ impl Conversion<'_> {
         None
     }
 
-    fn retry(&mut self, retry: &raw::Retry) -> Option<Retry> {
+    fn retry(&mut self, file: &raw::File) -> Option<Retry> {
+        let retry = &file.retry;
+        let limits = self.retry_limits(file);
         let initial = self.millis(&retry.initial_ms, 1, MAX_MILLIS);
         let max = self.millis(&retry.max_ms, 1, MAX_MILLIS);
         let (initial, max) = (initial?, max?);
@@ -223,7 +220,7 @@ impl Conversion<'_> {
             );
             return None;
         }
-        Some(Retry { initial, max })
+        Some(Retry { initial, max, limits })
     }
 
     fn http(&mut self, http: &raw::Http) -> Option<Http> {
@@ -244,7 +241,9 @@ impl Conversion<'_> {
                 }
             },
         };
-        Some(Http { listen: listen?, stalled_after: stalled_after? })
+        let token = self.http_token(&http.token);
+        let is_forwarded_from_loopback = http.forwarded_from_loopback.value;
+        Some(Http { listen: listen?, stalled_after: stalled_after?, token: token?, is_forwarded_from_loopback })
     }
 
     fn http_token(&mut self, field: &Field<Option<Text>>) -> Option<Option<HttpToken>> {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use walpost_core::delivery::attempts::RetryLimits;
 use walpost_core::wal::{feedback, session};
 
 use super::Settings;
@@ -16,10 +15,6 @@ const MAX_STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const STATUS_UPDATES_PER_TIMEOUT: u32 = 4;
 
 impl Settings {
-    pub(crate) fn retry_limits(&self) -> RetryLimits {
-        self.retry_limits
-    }
-
     /// Returns the settings that the core session needs.
     #[must_use]
     pub(crate) fn session(&self) -> session::Settings {
@@ -45,7 +40,7 @@ impl Settings {
             transactions: self.transaction_limits(),
             dlq_policy: self.dead_letter.policy.clone(),
             rate_limit: self.limits().rate(),
-            retry_limits: self.retry_limits,
+            retry_limits: self.retry.limits,
             isolates_keys: self.destination().is_some(),
             follows_renames: true,
             ..session::Settings::default()

@@ -108,7 +108,7 @@ pub(crate) fn token_rejected(address: SocketAddr) -> Finding {
 
 pub(crate) async fn query(settings: &Settings) -> Readiness {
     let Some(address) = settings.http().listen().and_then(reachable) else { return Readiness::NotQueried };
-    let response = match fetch(address, "/readyz", settings.http_token()).await {
+    let response = match fetch(address, "/readyz", settings.http().token()).await {
         Ok(response) => serde_json::from_slice::<Value>(&response.body.unwrap_or_default()).unwrap_or_default(),
         Err(FetchError::Unresponsive) => return Readiness::Unresponsive { address },
         Err(FetchError::Unreachable(reason)) => return Readiness::Unreachable { address, reason },

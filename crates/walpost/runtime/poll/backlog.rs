@@ -45,7 +45,7 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
             } else {
                 Vec::new()
             };
-            status.measurements().oldest_dead_letter =
+            status.lock().oldest_dead_letter =
                 oldest.first().and_then(|row| row.age).map(|age| wall_clock().before(age));
             session = Some(open);
             Ok::<_, PostgresError>(rows)
@@ -55,9 +55,9 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
         let was_failing = std::mem::replace(&mut is_failing, counted.is_err());
         match counted {
             Ok((new, retrying)) => {
-                let mut measurements = status.measurements();
-                measurements.pending_rows = Some((new + retrying, started_at));
-                measurements.new_rows = new;
+                let mut snapshot = status.lock();
+                snapshot.pending_rows = Some((new + retrying, started_at));
+                snapshot.new_rows = new;
             }
             Err(_) if was_failing => {}
             Err(error) => log_finding!(&finding.clone().cause(chain(&error))),

@@ -95,7 +95,7 @@ impl Checker<'_> {
                 }
             }
         }
-        self.status.measurements().open_gaps = planned.plan.gaps.len();
+        self.status.lock().open_gaps = planned.plan.gaps.len();
         *last = LastCheck { read_at: planned.catalog.read_at, entries: planned.entries().cloned() };
         let is_start = matches!(event, Occasion::Start { .. });
         if is_start {

@@ -125,7 +125,7 @@ impl Supervisor {
             rows = analysis.rows(),
             "recreating the slot and publishing the gap from the outbox tables; consumers may see duplicates"
         );
-        self.recorder.status().measurements().filled_at = Some(wall_clock());
+        self.recorder.status().lock().filled_at = Some(wall_clock());
     }
 }
 
@@ -136,7 +136,8 @@ async fn report(recorder: &mut Recorder, settings: &Settings, session: &SharedSt
         let snapshot = session.read();
         recorder.table_session_progress(&snapshot.totals);
         let mut parts = vec![format!("{} published{total}", counted(snapshot.totals.delivered, "row"))];
-        parts.extend(health::stalls(&snapshot, session.clock().now(), table_session::limits(settings)));
+        let stalls = health::stalls(&snapshot, session.clock().now(), table_session::limits(settings));
+        parts.extend(stalls.iter().map(ToString::to_string));
         recorder.filling(&parts.join("; "));
         sleep(STATUS_INTERVAL).await;
     }

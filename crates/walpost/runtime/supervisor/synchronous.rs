@@ -85,7 +85,7 @@ pub(super) fn report(status: &SharedStatus, conflict: &Conflict) {
     let reason = conflict.to_string();
     log_pause(&reason);
     status.lock().down_since = status.clock().now();
-    status.enter(Phase::Reconnecting(reason), None);
+    status.enter(Phase::Reconnecting(reason));
 }
 
 /// Reads the server's standbys. A role without access to the statistics views can still stream, and `walpost check`

@@ -22,8 +22,8 @@ const ROLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the check whenever it is due, forever.
 pub(crate) async fn run(settings: Settings, status: SharedStatus) {
-    let role = || status.measurements().takeover.role;
-    let has_passed = || status.measurements().takeover.has_passed();
+    let role = || status.lock().takeover.role;
+    let has_passed = || status.lock().takeover.has_passed();
     let stalled_after = settings.http().stalled_after();
     if !settings.is_polling() {
         until(|| role() != Role::Starting).await;
@@ -33,7 +33,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         if checked_role == Role::Standby {
             let obstacles = check_standby(&settings).await;
             log_change(&status, &obstacles);
-            status.measurements().takeover.obstacles = Some(obstacles);
+            status.lock().takeover.obstacles = Some(obstacles);
             let delay = if has_passed() { stalled_after.saturating_mul(3) } else { stalled_after / 2 };
             let _ = timeout(delay, until(|| role() != checked_role)).await;
         } else if has_passed() {
@@ -45,7 +45,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
                 () = until(|| status.lock().totals.delivered > 0) => {}
                 () = await_first_logins(&settings, &status) => {}
             }
-            status.measurements().takeover.obstacles = Some(Vec::new());
+            status.lock().takeover.obstacles = Some(Vec::new());
             events::destination_checked(true);
         }
     }
@@ -60,7 +60,7 @@ async fn until(condition: impl Fn() -> bool) {
 /// Waits until an active instance passes its check, and records each failure.
 async fn await_first_logins(settings: &Settings, status: &SharedStatus) {
     while let Err(obstacle) = check_active(settings).await {
-        status.measurements().takeover.obstacles = Some(vec![obstacle]);
+        status.lock().takeover.obstacles = Some(vec![obstacle]);
         events::destination_checked(false);
         sleep(settings.http().stalled_after() / 2).await;
     }
@@ -77,7 +77,7 @@ async fn check_active(settings: &Settings) -> Result<(), Obstacle> {
 }
 
 fn log_change(status: &SharedStatus, obstacles: &[Obstacle]) {
-    let before = status.measurements().takeover.obstacles.clone().unwrap_or_default();
+    let before = status.lock().takeover.obstacles.clone().unwrap_or_default();
     for Obstacle { server, finding } in obstacles {
         if before.iter().all(|known| known.server != *server) {
             let server = server.label();
@@ -117,12 +117,12 @@ async fn check(context: &Context, server: Server) -> Result<(), Obstacle> {
 
 impl Supervisor {
     pub(super) fn is_standby(&self) -> bool {
-        self.recorder.status().measurements().takeover.role == Role::Standby
+        self.recorder.status().lock().takeover.role == Role::Standby
     }
 
     /// Returns whether this instance has published or stood by.
     pub(super) fn has_seen_primary(&self) -> bool {
-        self.recorder.status().measurements().takeover.role != Role::Starting
+        self.recorder.status().lock().takeover.role != Role::Starting
     }
 
     /// Replaces a standby's unused Kafka client. It has the password from startup, whose rejection would be fatal.

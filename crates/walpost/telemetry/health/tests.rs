@@ -232,11 +232,11 @@ fn reports_state_and_reasons_for_each_condition() {
     for (name, change, is_live, state, patterns) in CASES {
         let mut snapshot = healthy();
         change(&mut snapshot);
-        let health = evaluate(&snapshot, None, at(100), LIMITS).to_health();
+        let health = evaluate(&snapshot, at(100), LIMITS);
         assert_eq!((health.is_live(), health.state), (*is_live, *state), "{name}: {health:?}");
         assert_eq!(health.unready.len(), patterns.len(), "{name}: {health:?}");
         for (reason, pattern) in health.unready.iter().zip(*patterns) {
-            assert!(reason.says(pattern), "{name}: {reason}");
+            assert!(reason.to_string().says(pattern), "{name}: {reason}");
         }
     }
 }

@@ -68,7 +68,7 @@ metrics! {
     /// 1 if the last takeover check failed for this server, otherwise 0: `postgres`, `broker` or `registry`. A standby
     /// repeats the check. An active instance stops after its first success.
     Gauge "walpost_takeover_check_failed" ["server"] = |facts, to| {
-        let Some(obstacles) = &facts.measurements.takeover.obstacles else { return };
+        let Some(obstacles) = &facts.snapshot.takeover.obstacles else { return };
         for server in Server::ALL {
             let has_failed = obstacles.iter().any(|obstacle| obstacle.server == server);
             to.of(&[server.label()], f64::from(has_failed));
@@ -135,7 +135,7 @@ metrics! {
     Counter "walpost_filtered_rows_total" [] = |facts, to| to.count(facts.counters().dropped);
     /// Column values that were published as null, as the column's DEFAULT or as a different value, because Debezium's
     /// format cannot represent them. The log event `value_lost` names the column.
-    Counter "walpost_lossy_values_total" [] = |facts, to| to.count(facts.lossy_values);
+    Counter "walpost_lossy_values_total" [] = |facts, to| to.count(facts.snapshot.lossy_values);
 
     /// Records that the sink acknowledged. Each counts once, even if it was retried.
     Counter "walpost_delivered_records_total" [] = |facts, to| to.count(facts.totals().delivered);
@@ -149,7 +149,7 @@ metrics! {
     Counter "walpost_retries_total" [] = |facts, to| to.count(facts.totals().undelivered.values().sum());
     /// Records that are sent again although the sink may have them: after a failure, a reconnect or a lost lease.
     /// No process knows how many it repeats after a crash; `walpost_reconcile_events` counts those too.
-    Counter "walpost_resent_records_total" [] = |facts, to| to.count(facts.measurements.publishing.resent);
+    Counter "walpost_resent_records_total" [] = |facts, to| to.count(facts.snapshot.publishing.resent);
     /// 1 for the circuit breaker's current state and 0 for the others: `closed`, `open` (the sink is failing) or
     /// `half_open` (retried records are probing it).
     Gauge "walpost_circuit_breaker_state" ["state"] = |facts, to| {
@@ -158,11 +158,11 @@ metrics! {
     };
     /// Times that the circuit breaker left the state `closed`.
     Counter "walpost_circuit_breaker_opened_total" [] = |facts, to| {
-        to.count(facts.measurements.publishing.breaker_openings);
+        to.count(facts.snapshot.publishing.breaker_openings);
     };
     /// Seconds for which records waited for the rate limits in `[limits]`.
     Counter "walpost_rate_limited_seconds_total" [] = |facts, to| {
-        to.put(facts.measurements.publishing.rate_limited.as_secs_f64());
+        to.put(facts.snapshot.publishing.rate_limited.as_secs_f64());
     };
     /// Times that the sink applied backpressure, because its queue was full or it was waiting for a partition's first
     /// record or for the last batch. A steady increase is normal under load.
@@ -222,7 +222,7 @@ metrics! {
     /// The age of the oldest open dead letter, or 0 if there is none. In poll mode, it is the age of the failed row.
     Gauge "walpost_oldest_dead_letter_age_seconds" [] = |facts, to| {
         let Some(dlq) = &facts.snapshot.dlq else { return };
-        let age = facts.measurements.oldest_dead_letter.and_then(|time| facts.wall.since(time));
+        let age = facts.snapshot.oldest_dead_letter.and_then(|time| facts.wall.since(time));
         to.put_known(if dlq.open == 0 { Some(0.0) } else { age.map(|age| age.as_secs_f64()) });
     };
     /// Keys whose later events are parked behind a dead letter.
@@ -237,21 +237,21 @@ metrics! {
     };
 
     /// In poll mode, the number of buckets that this instance has leased. The instances of a table share 16.
-    Gauge "walpost_poll_leases" [] = |facts, to| to.put_known(facts.poll.map(|poll| number(poll.leases as u64)));
+    Gauge "walpost_poll_leases" [] = |facts, to| to.put_known(facts.snapshot.poll.map(|poll| number(poll.leases as u64)));
     /// In poll mode, batches that could not be marked because another instance had taken their bucket. Their rows are
     /// published again.
     Counter "walpost_poll_lost_leases_total" [] = |facts, to| {
-        to.put_known(facts.poll.map(|poll| number(poll.fenced_writes)));
+        to.put_known(facts.snapshot.poll.map(|poll| number(poll.fenced_writes)));
     };
     /// In poll mode, 1 for the session, prepared transaction or slot whose old snapshot slows each read, if there is one.
     Gauge "walpost_poll_old_snapshot" ["holder"] = |facts, to| {
-        if let Some(holder) = &facts.measurements.old_snapshot {
+        if let Some(holder) = &facts.snapshot.old_snapshot {
             to.of(&[holder], 1.0);
         }
     };
     /// In poll mode, the table's rows that wait for another attempt after an error.
     Gauge "walpost_poll_retrying_rows" [] = |facts, to| {
-        to.put_known(facts.poll.and_then(|poll| poll.retrying_rows).map(number));
+        to.put_known(facts.snapshot.poll.and_then(|poll| poll.retrying_rows).map(number));
     };
 
     /// Times that an outbox was removed from its publication and added back, or either was recreated. Rows committed
@@ -326,39 +326,39 @@ metrics! {
 
     /// 1 while the retained WAL or the pending rows are at or above the warning level of `[guard]`, otherwise 0.
     Gauge "walpost_guard_exceeded" [] = |facts, to| {
-        let guard = facts.measurements.guard.as_ref();
+        let guard = facts.snapshot.guard.as_ref();
         to.flag(guard.is_some_and(|guard| guard.is_exceeded));
     };
     /// Estimated seconds until the maximum of `[guard]` is reached. Omitted while the backlog is not growing.
     Gauge "walpost_guard_seconds_left" [] = |facts, to| {
-        let Some(guard) = &facts.measurements.guard else { return };
+        let Some(guard) = &facts.snapshot.guard else { return };
         to.put_known(guard.time_left.map(|left| left.as_secs_f64()));
     };
     /// When this process last began an automatic fill, as a Unix time. Omitted until then.
     Gauge "walpost_fill_time_seconds" [] = |facts, to| {
-        let Some(time) = facts.measurements.filled_at else { return };
+        let Some(time) = facts.snapshot.filled_at else { return };
         to.count(time.unix_millis().unsigned_abs() / 1000);
     };
     /// With `source.failover`, how long each reachable database replica has had no synchronized copy of the slot.
     Gauge "walpost_standby_without_slot_seconds" ["host"] = |facts, to| {
-        for (host, time) in &facts.measurements.standbys {
+        for (host, time) in &facts.snapshot.standbys {
             to.of(&[host], time.as_secs_f64());
         }
     };
     /// Rows that the running backfill has published. Omitted while none is running.
     Gauge "walpost_backfill_rows" [] = |facts, to| {
-        let Some(backfill) = facts.measurements.backfill else { return };
+        let Some(backfill) = facts.snapshot.backfill else { return };
         to.count(backfill.rows);
     };
     /// The planner's estimate of all rows of the running backfill. Omitted while none is running.
     Gauge "walpost_backfill_estimated_rows" [] = |facts, to| {
-        let Some(backfill) = facts.measurements.backfill else { return };
+        let Some(backfill) = facts.snapshot.backfill else { return };
         to.put_known(backfill.estimate.map(number));
     };
     /// Expired rows that the last round of `[retention]` kept, by reason: `unproven`, `dead_letter` or `other_relay`.
     /// Omitted in poll mode, and before the first round.
     Gauge "walpost_retention_kept_rows" ["reason"] = |facts, to| {
-        let Some(kept) = facts.measurements.kept_rows else { return };
+        let Some(kept) = facts.snapshot.kept_rows else { return };
         to.count_of(&["unproven"], kept.unproven);
         to.count_of(&["dead_letter"], kept.dead_letters);
         to.count_of(&["other_relay"], kept.for_other_relays);
@@ -366,7 +366,7 @@ metrics! {
     /// 1 for the result of the last round of `[reconcile]` and 0 for the others: `matching`, `different` or `failed`.
     /// Like the next three metrics, it is omitted before the first round.
     Gauge "walpost_reconcile_result" ["result"] = |facts, to| {
-        let Some(last) = &facts.measurements.reconciliation else { return };
+        let Some(last) = &facts.snapshot.reconciliation else { return };
         let result = match last.problem {
             None => "matching",
             Some(_) if last.counts.is_empty() => "failed",
@@ -376,18 +376,18 @@ metrics! {
     };
     /// The events of that round by their result, such as `matching`, `missing` or `duplicated`.
     Gauge "walpost_reconcile_events" ["result"] = |facts, to| {
-        for (result, count) in facts.measurements.reconciliation.iter().flat_map(|last| &last.counts) {
+        for (result, count) in facts.snapshot.reconciliation.iter().flat_map(|last| &last.counts) {
             to.count_of(&[result], *count);
         }
     };
     /// The Unix time at which that round ended.
     Gauge "walpost_reconcile_time_seconds" [] = |facts, to| {
-        let Some(last) = &facts.measurements.reconciliation else { return };
+        let Some(last) = &facts.snapshot.reconciliation else { return };
         to.count(last.ended_at.unix_millis().unsigned_abs() / 1000);
     };
     /// The configured time between two rounds.
     Gauge "walpost_reconcile_interval_seconds" [] = |facts, to| {
-        to.put_known(facts.measurements.reconciliation.as_ref().map(|last| last.interval.as_secs_f64()));
+        to.put_known(facts.snapshot.reconciliation.as_ref().map(|last| last.interval.as_secs_f64()));
     };
     /// Lasting conditions. The severity is `error` if events are lost or stopped, `warning`, or `note` for a weak
     /// setting.
@@ -402,7 +402,7 @@ metrics! {
     };
     /// Values that each redaction rule has matched. A rule that stays at 0 may be misspelled.
     Counter "walpost_redaction_matches_total" ["outbox", "rule"] = |facts, to| {
-        for (outbox, matches) in &facts.measurements.redactions {
+        for (outbox, matches) in &facts.snapshot.redactions {
             // Two rules can have the same path.
             let mut counts = BTreeMap::new();
             for (rule, count) in matches.counts() {
@@ -416,7 +416,7 @@ metrics! {
     /// Spans by outcome: `exported`, or `dropped` because the queue was full or the receiver failed. Omitted unless
     /// spans are exported.
     Counter "walpost_spans_total" ["outcome"] = |facts, to| {
-        let Some(spans) = facts.measurements.spans else { return };
+        let Some(spans) = facts.snapshot.spans else { return };
         to.count_of(&["exported"], spans.exported);
         to.count_of(&["dropped"], spans.dropped);
     };

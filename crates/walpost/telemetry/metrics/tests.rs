@@ -16,6 +16,7 @@ use super::*;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::guard::Backlog;
 use crate::telemetry::reference;
+use crate::telemetry::status::PollSnapshot;
 use crate::telemetry::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot};
 
 fn at(seconds: u64) -> Moment {
@@ -91,38 +92,37 @@ fn page(snapshot: &Snapshot, seconds: u64) -> Page {
 
 #[test]
 fn full_snapshot_renders_every_metric() {
-    let (snapshot, about) = (full_snapshot(), about());
-    let poll = PollSnapshot {
+    let mut snapshot = full_snapshot();
+    snapshot.poll = Some(PollSnapshot {
         leases: 5,
         fenced_writes: 1,
         retrying_rows: Some(2),
         oldest_pending: Some(None),
         dead_rows: 0,
         parked_rows: Default::default(),
-    };
-    let mut facts = Facts { poll: Some(poll), ..Facts::new(&snapshot, &about, at(100), Timestamp::default()) };
+    });
     let time_left = Some(Duration::ZERO);
-    facts.measurements.guard =
+    snapshot.guard =
         Some(Assessment { backlog: Backlog::Rows, amount: 1, max: 1, is_exceeded: true, drops_slot: false, time_left });
     let redactor = Redactor::new(Vec::new(), vec![("ip".to_owned(), Action::Drop)]);
-    facts.measurements.redactions = vec![("public.outbox".to_owned(), redactor.matches().clone())];
-    facts.measurements.old_snapshot = Some("process 7 (pg_dump)".to_owned());
-    facts.measurements.spans = Some(Default::default());
-    facts.measurements.takeover.obstacles = Some(Vec::new());
-    facts.measurements.oldest_dead_letter = Some(Timestamp::default());
-    facts.measurements.reconciliation = Some(crate::telemetry::measurements::Reconciliation {
+    snapshot.redactions = vec![("public.outbox".to_owned(), redactor.matches().clone())];
+    snapshot.old_snapshot = Some("process 7 (pg_dump)".to_owned());
+    snapshot.spans = Some(Default::default());
+    snapshot.takeover.obstacles = Some(Vec::new());
+    snapshot.oldest_dead_letter = Some(Timestamp::default());
+    snapshot.reconciliation = Some(crate::telemetry::measurements::Reconciliation {
         ended_at: Timestamp::default(),
         interval: Duration::ZERO,
         counts: vec![("matching".to_owned(), 1)],
         problem: None,
     });
-    facts.measurements.kept_rows = Some(Default::default());
-    facts.measurements.filled_at = Some(Timestamp::default());
-    facts.measurements.standbys = vec![("db-2:5432".to_owned(), Duration::ZERO)];
-    facts.measurements.backfill = Some(crate::telemetry::measurements::BackfillProgress { rows: 1, estimate: Some(2) });
+    snapshot.kept_rows = Some(Default::default());
+    snapshot.filled_at = Some(Timestamp::default());
+    snapshot.standbys = vec![("db-2:5432".to_owned(), Duration::ZERO)];
+    snapshot.backfill = Some(crate::telemetry::measurements::BackfillProgress { rows: 1, estimate: Some(2) });
     let unclaimed = Finding::warning(walpost_core::codes::ROWS_UNCLAIMED, "outbox", "rows", "");
-    facts.measurements.findings.replace("filters", vec![unclaimed], true);
-    let page = Page::parse(&render(&facts)).unwrap();
+    snapshot.findings.replace("filters", vec![unclaimed], true);
+    let page = Page::parse(&render(&Facts::new(&snapshot, &about(), at(100), Timestamp::default()))).unwrap();
     let mut shown: BTreeSet<&str> = page.samples.iter().map(|sample| sample.name.as_str()).collect();
     shown.retain(|name| !name.starts_with(latency::NAME));
     let defined: BTreeSet<&str> = METRICS.iter().map(|metric| metric.name).collect();

@@ -110,7 +110,8 @@ impl Recorder {
         self.stream = Some(next_snapshot(self.stream.as_ref(), view, has_acknowledged, None, now));
         self.publishing.rate_limited = status.rate_limited;
         self.copy_publishing(status.breaker, pending > 0 && !has_acknowledged);
-        self.status.set_poll(PollSnapshot {
+        let mut snapshot = self.status.lock();
+        snapshot.poll = Some(PollSnapshot {
             leases: status.leases,
             fenced_writes: report.fenced_writes,
             retrying_rows,
@@ -118,7 +119,6 @@ impl Recorder {
             parked_rows: report.sweep.map(|sweep| sweep.parked_rows).unwrap_or_default(),
             oldest_pending: report.sweep.map(|_| report.oldest_pending),
         });
-        let mut snapshot = self.status.lock();
         if snapshot.link.is_some() {
             snapshot.down_since = now;
         }
@@ -129,12 +129,12 @@ impl Recorder {
         snapshot.sink_outage.clone_from(&self.sink_outage);
         snapshot.traffic = Arc::from(report.traffic.flows());
         drop(snapshot);
-        self.enter(failure.map_or(Phase::Streaming, Phase::Reconnecting));
+        self.status.enter(failure.map_or(Phase::Streaming, Phase::Reconnecting));
     }
 
     fn follow_outage(&mut self, status: &Status, report: &PollReport, has_acknowledged: bool, now: Moment) {
         let has_records = status.pending.records > 0;
-        let counted_rows = self.status.measurements().pending_rows.map_or(0, |(rows, _)| rows);
+        let counted_rows = self.status.lock().pending_rows.map_or(0, |(rows, _)| rows);
         if has_records || counted_rows > 0 || report.sweep.is_some_and(|sweep| sweep.retrying > 0) {
             self.poll_outage.rows_seen_at = Some(now);
         }

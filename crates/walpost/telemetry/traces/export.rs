@@ -97,7 +97,7 @@ fn spawn(settings: &Settings, status: &SharedStatus) -> Result<Option<(Tracer, o
         runtime.block_on(worker.run(attempts));
         drop(running);
     })?;
-    status.measurements().spans.get_or_insert_default();
+    status.lock().spans.get_or_insert_default();
     tracing::info!(code = "otlp_started", receiver, "exporting spans");
     Ok(Some((tracer, finished)))
 }
@@ -156,11 +156,11 @@ impl Worker {
     /// Counts a batch. Only the first failure of a series is logged.
     fn record(&mut self, rejected: Result<u64>, spans: u64) {
         let dropped = rejected.as_ref().map_or(spans, |rejected| spans.min(*rejected));
-        let mut measurements = self.status.measurements();
-        let counts = measurements.spans.get_or_insert_default();
+        let mut snapshot = self.status.lock();
+        let counts = snapshot.spans.get_or_insert_default();
         counts.exported += spans - dropped;
         counts.dropped += dropped;
-        drop(measurements);
+        drop(snapshot);
         let outcome = match rejected {
             Ok(0) => Ok(()),
             Ok(_) => Err(anyhow!("the receiver rejected {dropped} of {spans} spans; see its log")),

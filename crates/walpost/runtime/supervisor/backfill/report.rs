@@ -37,7 +37,7 @@ impl Report<'_> {
             let now = session.clock().now();
             let snapshot = session.read();
             if std::mem::replace(&mut delivered, snapshot.totals.delivered) != delivered {
-                recorder.status().measurements().backfill_advanced_at = Some(now);
+                recorder.status().lock().backfill_advanced_at = Some(now);
             }
             // The cursor stands still among rows with equal order_by values.
             let rows = cursors.advance_to(Lsn::INVALID).rows.max(rows_before + delivered);
@@ -45,7 +45,8 @@ impl Report<'_> {
             recorder.backfill_progress(BackfillProgress { rows, estimate }, &snapshot.totals);
             let total = estimate.map(|estimate| format!(", of about {estimate}")).unwrap_or_default();
             let mut parts = vec![format!("{rows} rows of {table} are done{total}")];
-            parts.extend(health::stalls(&snapshot, now, table_session::limits(settings)));
+            let stalls = health::stalls(&snapshot, now, table_session::limits(settings));
+            parts.extend(stalls.iter().map(ToString::to_string));
             recorder.backfilling(&parts.join("; "));
             if logged_at.elapsed() >= LOG_INTERVAL {
                 logged_at = Instant::now();
@@ -60,6 +61,6 @@ impl Report<'_> {
 pub(super) async fn opening(relay: &SharedStatus) -> Infallible {
     loop {
         sleep(LOG_INTERVAL).await;
-        relay.measurements().backfill_advanced_at = Some(relay.clock().now());
+        relay.lock().backfill_advanced_at = Some(relay.clock().now());
     }
 }

@@ -33,7 +33,7 @@ impl Supervisor {
         self.walsender.pid = slot.and_then(|slot| slot.active_pid);
         // Without it, the relay reports no progress, and commands decode a copy of the slot.
         let walsender = Walsender::of(sql, self.walsender.pid.unwrap_or(0)).await.ok();
-        self.recorder.status().measurements().walsender = walsender;
+        self.recorder.status().lock().walsender = walsender;
         self.renew_unused_sink();
         // Before the claim, whose commit would wait for this relay.
         if let Some(conflict) = self.walsender_watch().check(sql).await?.conflict {
