@@ -93,18 +93,17 @@ pub(crate) fn is_replaced_by_variables(path: &Path, env: &dyn Environment) -> bo
 /// Reads and validates a configuration file, with the keys that environment variables set.
 ///
 /// # Errors
-/// Fails if the file cannot be read or is invalid. [`Error::Faulty`] lists all errors in the file.
+/// Fails if the file cannot be read or is invalid. [`Error::Invalid`] lists all errors in the file.
 pub(crate) fn load(purpose: Purpose, path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
     if is_replaced_by_variables(path, env) {
-        return parse_for(purpose, "", false, env)
-            .map_err(|errors| Error::Faulty { path: VARIABLES.into(), faults: errors });
+        return parse_for(purpose, "", false, env).map_err(|errors| Error::Invalid { path: VARIABLES.into(), errors });
     }
     let text = env.read_configuration(path).map_err(|source| {
         let path = if input::looks_like_content(path) { input::shown(path).into() } else { path.to_owned() };
         Error::Unreadable { path, source }
     })?;
     let is_public = env.is_readable_by_all(path);
-    parse_for(purpose, &text, is_public, env).map_err(|errors| Error::Faulty { path: path.to_owned(), faults: errors })
+    parse_for(purpose, &text, is_public, env).map_err(|errors| Error::Invalid { path: path.to_owned(), errors })
 }
 
 /// Parses and validates the text of a configuration file.

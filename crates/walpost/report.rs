@@ -78,7 +78,7 @@ pub(crate) fn label(severity: Severity) -> &'static str {
 impl Report {
     /// Returns the whole report, the most urgent lines first.
     pub(crate) fn lines(&self, detail: Detail) -> Vec<Line> {
-        let mut lines = vec![Line::new("status", self.verdict())];
+        let mut lines = vec![Line::new("status", self.headline())];
         lines.extend(self.lines_of(Severity::Error, detail));
         lines.extend(self.events.failure_lines());
         lines.extend(self.lines_of(Severity::Warning, detail));
@@ -111,7 +111,7 @@ impl Report {
     }
 
     /// Returns the state in a few words.
-    pub(crate) fn verdict(&self) -> String {
+    pub(crate) fn headline(&self) -> String {
         let errors = problems::count(&self.findings, Severity::Error);
         let is_blind = self.errors().any(|error| error.code == codes::STATUS_LIMITED);
         let mut remarks = Vec::from_iter(self.events.failure_remark());
@@ -295,14 +295,14 @@ mod tests {
     }
 
     #[test]
-    fn verdict_never_says_only_healthy_while_something_is_amiss() {
-        let verdict = |events: Events| Report { events, ..healthy() }.verdict();
+    fn headline_never_says_only_healthy_while_something_is_amiss() {
+        let headline = |events: Events| Report { events, ..healthy() }.headline();
         let with =
             |failed, parked| Events { dlq: DlqCounts { failed, parked, ..DlqCounts::default() }, ..Events::default() };
-        assert_eq!(verdict(with(1, 0)), "healthy, but 1 event has failed");
-        assert_eq!(verdict(with(0, 2)), "healthy, but 2 events are parked");
-        assert_eq!(verdict(Events { is_paused: true, ..Events::default() }), "healthy, but the relay is retrying");
+        assert_eq!(headline(with(1, 0)), "healthy, but 1 event has failed");
+        assert_eq!(headline(with(0, 2)), "healthy, but 2 events are parked");
+        assert_eq!(headline(Events { is_paused: true, ..Events::default() }), "healthy, but the relay is retrying");
         let late = Events { pending: Some(5), oldest: Some(Duration::from_secs(61)), ..Events::default() };
-        assert_eq!(verdict(late), "healthy, but events are late");
+        assert_eq!(headline(late), "healthy, but events are late");
     }
 }

@@ -186,19 +186,19 @@ fn reported<T>(loaded: Result<T, Error>) -> Option<T> {
 }
 
 pub(super) fn check_config(path: &Path, without_secrets: bool) -> Exit {
-    if without_secrets && let Err(Error::Faulty { path, mut faults }) = config::load(Purpose::Relay, path, &Process) {
+    if without_secrets && let Err(Error::Invalid { path, mut errors }) = config::load(Purpose::Relay, path, &Process) {
         let missing = [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE];
-        for secret in faults.clone().iter().filter(|error| missing.iter().any(|code| code.is_code_of(&error.reason))) {
-            faults.retain(|error| error.key != secret.key);
+        for secret in errors.clone().iter().filter(|error| missing.iter().any(|code| code.is_code_of(&error.reason))) {
+            errors.retain(|error| error.key != secret.key);
             output::error_line(format!(
                 "note: {} was not checked, because its variable or file is missing",
                 secret.key
             ));
         }
-        if faults.is_empty() {
+        if errors.is_empty() {
             return print(&format!("{}: valid apart from those keys\n", path.display()));
         }
-        output::error_line(Error::Faulty { path, faults }.to_string());
+        output::error_line(Error::Invalid { path, errors }.to_string());
         return Exit::Configuration;
     }
     let Some(Loaded { settings, warnings }) = load(Purpose::Relay, path) else { return Exit::Configuration };

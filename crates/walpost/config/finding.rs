@@ -128,12 +128,12 @@ pub(crate) enum Error {
         source: std::io::Error,
     },
     /// The file is invalid. Displays as one line per error.
-    #[error("{}", lines(.path, .faults))]
-    Faulty {
+    #[error("{}", lines(.path, .errors))]
+    Invalid {
         /// The path of the file.
         path: PathBuf,
         /// All errors, in file order. Never empty.
-        faults: Vec<KeyFinding>,
+        errors: Vec<KeyFinding>,
     },
 }
 

@@ -26,7 +26,7 @@ const ORIGIN_COLUMN: usize = 60;
 /// The file is unreadable or invalid. A secret that this machine lacks is no error.
 pub(crate) fn render(path: &Path, env: &dyn Environment) -> Result<String, Error> {
     let loaded = match load(Purpose::Inspection, path, env) {
-        Err(Error::Faulty { faults, .. }) if faults.iter().any(super::purpose::is_missing_secret) => {
+        Err(Error::Invalid { errors, .. }) if errors.iter().any(super::purpose::is_missing_secret) => {
             load(Purpose::Migration, path, env)?
         }
         loaded => loaded?,

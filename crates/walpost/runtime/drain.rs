@@ -22,20 +22,20 @@ use crate::telemetry::health::{Limits, evaluate};
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::takeover::Role;
 
-const MIN_PATIENCE: Duration = Duration::from_mins(1);
+const MIN_STALL_TIMEOUT: Duration = Duration::from_mins(1);
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time since an event was last settled.
-struct Patience {
+struct StallTimer {
     limit: Duration,
     since: Instant,
     /// The number of events that the relay in this process had settled then.
     settled: u64,
 }
 
-impl Patience {
+impl StallTimer {
     fn new(settings: &Settings) -> Self {
-        Self { limit: MIN_PATIENCE.max(2 * settings.sink_timeout()), since: Instant::now(), settled: 0 }
+        Self { limit: MIN_STALL_TIMEOUT.max(2 * settings.sink_timeout()), since: Instant::now(), settled: 0 }
     }
 
     fn renew(&mut self) {
@@ -95,14 +95,14 @@ fn reasons(settings: &Settings, status: &SharedStatus) -> Vec<String> {
 
 /// Returns an error once `run --until` has stalled. A standby waits for its turn.
 pub(crate) async fn until_stalled(settings: &Settings, status: &SharedStatus) -> CommandError {
-    let mut patience = Patience::new(settings);
+    let mut stall_timer = StallTimer::new(settings);
     loop {
         sleep(INTERVAL).await;
-        patience.follow(status, true);
+        stall_timer.follow(status, true);
         if status.lock().takeover.role == Role::Standby {
-            patience.renew();
+            stall_timer.renew();
         }
-        if let Err(error) = patience.check(|| reasons(settings, status).join("; ")) {
+        if let Err(error) = stall_timer.check(|| reasons(settings, status).join("; ")) {
             return error;
         }
     }
@@ -112,7 +112,7 @@ pub(crate) async fn until_stalled(settings: &Settings, status: &SharedStatus) ->
 pub(crate) struct Drain {
     settings: Settings,
     watch: Watch,
-    patience: Patience,
+    stall_timer: StallTimer,
     /// What the last look was waiting for.
     oldest: Option<Unsettled>,
     open: OpenDeadLetters,
@@ -124,7 +124,7 @@ impl Drain {
     /// Reaches the database, which may have to wake up first.
     pub(crate) async fn start(settings: &Settings) -> Result<Self, CommandError> {
         let mut watch = Watch::new(settings);
-        let patience = Patience::new(settings);
+        let stall_timer = StallTimer::new(settings);
         let mut connect = async || {
             if let Some(polled) = Polled::of(settings).filter(|_| settings.source().may_create()) {
                 polled.create(&polled.settings.connect(STATEMENT_TIMEOUT).await?).await?;
@@ -134,13 +134,13 @@ impl Drain {
         while let Err(error) = connect().await {
             let reason = retried(error)?;
             tracing::warn!(code = "reconnecting", reason, "retrying after a delay");
-            patience.check(|| reason)?;
+            stall_timer.check(|| reason)?;
             sleep(INTERVAL).await;
         }
         Ok(Self {
             settings: settings.clone(),
             watch,
-            patience,
+            stall_timer,
             oldest: None,
             open: OpenDeadLetters::default(),
             logged: Vec::new(),
@@ -163,7 +163,7 @@ impl Drain {
             if self.is_done(None).await? {
                 return Ok(true);
             }
-            self.patience.check(|| self.cause(Vec::new()))?;
+            self.stall_timer.check(|| self.cause(Vec::new()))?;
             self.watch.pause().await;
         }
         Ok(false)
@@ -185,9 +185,9 @@ impl Drain {
             }
             // A poller also publishes later rows, which are no progress of these.
             if !self.settings.is_polling() {
-                self.patience.follow(status, own < self.end());
+                self.stall_timer.follow(status, own < self.end());
             }
-            self.patience.check(|| self.cause(reasons(&self.settings, status)))?;
+            self.stall_timer.check(|| self.cause(reasons(&self.settings, status)))?;
             tokio::select! {
                 () = self.watch.pause() => {}
                 () = until_settled(status, self.end()), if own < self.end() => {}
@@ -215,7 +215,7 @@ impl Drain {
         match self.watch.look_with_marks(own).await {
             Ok((look, open)) => {
                 if look.has_advanced {
-                    self.patience.renew();
+                    self.stall_timer.renew();
                 }
                 self.oldest = look.oldest;
                 self.open = open;

@@ -94,7 +94,7 @@ pub(super) fn report(inputs: &Inputs<'_>) -> Report {
         uptime_seconds: now.elapsed().as_secs(),
         state: facts.health().state.to_owned(),
         level,
-        summary: words.verdict(),
+        summary: words.headline(),
         problems,
         failed: words.events.failure_lines(),
         overview: words.overview(),

@@ -91,7 +91,7 @@ pub fn needs_details(records: &Records, catalog: &CatalogFacts, outbox: &OutboxF
     has_changed || is_adopted || !in_period(records, outbox).is_empty()
 }
 
-/// Returns the leaves that were rewritten or attached again, and whose change has not been judged yet.
+/// Returns the leaves that were rewritten or attached again, and whose change has not been assessed yet.
 #[must_use]
 pub fn leaves_to_inspect<'a>(records: &Records, outbox: &'a OutboxFacts) -> Vec<&'a Leaf> {
     let Some(period) = records.period(&outbox.table) else { return Vec::new() };
@@ -122,15 +122,14 @@ pub(super) fn in_entries(
     if !outbox.is_streamed() {
         return absence(catalog, outbox, stored).map(Evidence::unexplained);
     }
-    // A row is in the stream if any publication has it, so the mildest change counts.
+    // A row is in the stream if any publication has it, so the mildest change counts, and one unbroken pair is enough.
+    let comparison = Comparison { records, catalog, outbox, is_watched };
     let mut changes = Vec::new();
     for then in stored {
         for now in &outbox.entries {
-            if then.publication == now.publication {
-                changes.push(worst(differences(then, now, outbox), is_watched)?);
-            } else {
-                let switch = Switch { records, catalog, outbox, is_watched };
-                changes.push(Evidence::unexplained(switch.change(then, now)?));
+            match comparison.of(then, now) {
+                Succession::Unbroken => return None,
+                Succession::Changed(evidence) => changes.push(evidence),
             }
         }
     }
@@ -153,26 +152,50 @@ fn absence(catalog: &CatalogFacts, outbox: &OutboxFacts, stored: &[PublicationEn
     has_left.then_some(Change::Unpublished)
 }
 
-/// The facts that decide whether an outbox loses rows when another publication takes over.
-struct Switch<'a> {
+/// How a current entry follows a stored one.
+enum Succession {
+    /// Every row was in the stream through one of the two, so no event was lost.
+    Unbroken,
+    /// Rows may have missed the stream in between.
+    Changed(Evidence),
+}
+
+/// The facts that decide whether an outbox has lost rows between a stored entry and a current one.
+struct Comparison<'a> {
     records: &'a Records,
     catalog: &'a CatalogFacts,
     outbox: &'a OutboxFacts,
     is_watched: bool,
 }
 
-impl Switch<'_> {
-    /// No row is lost if the former entry has lasted until now, and the new one applies to the whole backlog.
-    fn change(&self, then: &PublicationEntry, now: &PublicationEntry) -> Option<Change> {
+impl Comparison<'_> {
+    fn of(&self, then: &PublicationEntry, now: &PublicationEntry) -> Succession {
+        if then.publication != now.publication {
+            return self.of_switch(then, now);
+        }
+        match worst(differences(then, now, self.outbox), self.is_watched) {
+            Some(evidence) => Succession::Changed(evidence),
+            None => Succession::Unbroken,
+        }
+    }
+
+    /// When another publication takes over, no row is lost if the former entry has lasted until now, and the new one
+    /// applies to the whole backlog.
+    fn of_switch(&self, then: &PublicationEntry, now: &PublicationEntry) -> Succession {
+        let changed = |change| Succession::Changed(Evidence::unexplained(change));
         let has_lasted = self.outbox.details.entries_of_former_publications.contains(then);
         let has_same_rows = then.relation == now.relation && then.restriction == now.restriction;
-        let Some(backlog) = self.catalog.backlog.as_ref().filter(|_| has_lasted && has_same_rows) else {
-            return Some(Change::PublicationReplaced);
-        };
-        backlog.change_since(now, backlog.xid)?;
+        if !has_lasted || !has_same_rows {
+            return changed(Change::PublicationReplaced);
+        }
+        let Some(backlog) = &self.catalog.backlog else { return changed(Change::PublicationReplaced) };
+        let applies_to_whole_backlog = backlog.change_since(now, backlog.xid).is_none();
+        if applies_to_whole_backlog {
+            return Succession::Unbroken;
+        }
         // Once the relay has passed the new entry, only a transaction that was open at that time can have older rows.
         let is_passed = self.records.horizon.is_some_and(|horizon| backlog.change_since(now, horizon).is_none());
-        if is_passed || self.is_watched { Some(Change::NewerThanBacklog) } else { Some(Change::PublicationReplaced) }
+        changed(if is_passed || self.is_watched { Change::NewerThanBacklog } else { Change::PublicationReplaced })
     }
 }
 

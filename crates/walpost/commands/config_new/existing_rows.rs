@@ -118,8 +118,8 @@ fn consequences(counts: &Counts, order: Option<&str>, is_polling: bool) -> Strin
     if let Some((column, value)) = order.zip(oldest.as_ref()) {
         text += &format!(", the oldest with \"{column}\" = {value}");
     }
-    let fate = if is_polling { "could be pruned" } else { "are never sent" };
-    text += &format!(". Rows that would count as published, and {fate}: {sent}.");
+    let consequence = if is_polling { "could be pruned" } else { "are never sent" };
+    text += &format!(". Rows that would count as published, and {consequence}: {sent}.");
     if *dead > 0 {
         text += &format!(" Rows that would count as failed, and hold back the later rows of their keys: {dead}.");
     }
