@@ -30,7 +30,6 @@ pub mod poll;
 pub mod retention;
 pub mod row_state;
 pub mod sample;
-// The name `setup` is a released path.
 pub mod set_up;
 pub mod snapshot;
 pub mod wal;

@@ -31,7 +31,6 @@ pub use prune::{Criteria, Pruner, Removed, Tally};
 use crate::client::error::Error;
 use crate::client::sql::Session;
 pub(crate) use crate::json_fields::event_id;
-pub use crate::xid::oldest_running_xid;
 
 /// Returns whether the role may delete the rows of the table with this OID.
 pub async fn may_delete(session: &Session, table: u32) -> Result<bool, Error> {

@@ -32,7 +32,7 @@ const MAX_PARTITIONS: usize = 4;
 const TIME_LIMITS: &str = "SET LOCAL lock_timeout = '1s'; SET LOCAL statement_timeout = '2s'";
 
 /// An earlier time stands for "not set", like the zero time of Go or .NET, or the Unix epoch in any time zone.
-pub const EARLIEST_REAL_TIME: &str = "1971-01-01";
+pub(crate) const EARLIEST_REAL_TIME: &str = "1971-01-01";
 
 /// Returns whether the text of a time is before [`EARLIEST_REAL_TIME`]. `-infinity` sorts first too.
 #[must_use]

@@ -11,7 +11,7 @@
 //! not exist. So the tables and the publication are committed first, and then the slot is created.
 
 pub mod access;
-pub mod apply;
+pub(crate) mod apply;
 mod batch;
 pub mod enqueue;
 mod facts;
@@ -19,7 +19,7 @@ mod grants;
 pub mod plan;
 mod polled_table;
 pub mod removal;
-pub mod review;
+pub(crate) mod review;
 pub mod script;
 pub mod short_migration;
 mod state_columns;

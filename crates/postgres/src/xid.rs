@@ -5,10 +5,9 @@
 //! look newer than it is, but never older.
 
 use tokio_postgres::Row;
-use walpost_core::protocol::lsn::Lsn;
 
 use crate::client::error::Error;
-use crate::client::sql::{Session, field, lsn};
+use crate::client::sql::field;
 
 /// The first transaction ID after the statement's snapshot.
 pub(crate) const NEXT: &str = "(SELECT pg_snapshot_xmax(pg_current_snapshot())::text::int8)";
@@ -33,13 +32,6 @@ pub(crate) fn of_row() -> String {
 pub(crate) fn is_row_since(xid: i64) -> String {
     let greatest_age = format!("(SELECT age(pg_snapshot_xmax(pg_current_snapshot())::xid) + {NEXT} - {xid})");
     format!("(age(o.xmin)::int8 & {}) <= {greatest_age}", EPOCH - 1)
-}
-
-/// Returns the oldest running transaction ID, and a WAL position before which all older transactions have ended.
-pub async fn oldest_running_xid(session: &Session) -> Result<(u32, Lsn), Error> {
-    let query = "SELECT pg_snapshot_xmin(pg_current_snapshot())::text::int8, pg_current_wal_insert_lsn() AS position";
-    let row = session.query_one(query, &[]).await?;
-    Ok((read(&row, 0)?, lsn(&row, "position")?.unwrap_or(Lsn::new(u64::MAX))))
 }
 
 /// Reads a transaction ID of 32 or 64 bits that was cast to `int8`, and drops its epoch.

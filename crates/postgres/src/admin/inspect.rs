@@ -19,7 +19,7 @@ use futures_util::future::try_join_all;
 pub use insert_path::{InsertPath, insert_paths};
 pub(crate) use insert_path::{Link, Target};
 pub use locks::{LockWait, Writer, describe_processes, lock_wait, writers};
-pub use publication::{Entry, LateMember, Publication, PublishedTable, late_members, publications, publications_of};
+pub use publication::{Entry, LateMember, Publication, PublishedTable, publications};
 pub use publication::{publications_around, publications_limited_to};
 pub(crate) use server::read_server;
 pub use server::{Role, Server, encoding, is_walsender_busy, role, server_state, verified_role, version};

@@ -145,22 +145,6 @@ async fn count(session: &Session, gap: &FillTable) -> Result<Counts, Error> {
     Ok(if gap.table.time == Time::Commit { scan.by_commit } else { scan.by_column })
 }
 
-/// Finds the rows that were committed since `since` although the column `time` holds an earlier time. Returns their
-/// number and the earliest such time.
-pub async fn backdated_rows(
-    session: &Session,
-    table: &Table,
-    time: &Time,
-    since: Timestamp,
-) -> Result<Option<(i64, Timestamp)>, Error> {
-    let time = time.sql();
-    let from = table.source_where([Time::Commit.compared(">=", since)]);
-    let query = format!("SELECT count(*), min({time}) {from} AND {time} < $1");
-    let row = session.query_one(&query, &[&since.postgres_micros()]).await?;
-    let (count, earliest): (i64, Option<i64>) = (field(&row, 0)?, field(&row, 1)?);
-    Ok(earliest.map(|earliest| (count, Timestamp::from_postgres_micros(earliest))))
-}
-
 /// Returns whether the session's role has USAGE on a schema. Returns false if the schema does not exist.
 pub async fn may_use_schema(session: &Session, schema: &str) -> Result<bool, Error> {
     let query =

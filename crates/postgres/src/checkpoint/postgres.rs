@@ -115,7 +115,7 @@ pub struct PostgresStore {
 
 impl PostgresStore {
     /// The default statement timeout.
-    pub const DEFAULT_STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+    pub(crate) const DEFAULT_STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Creates the store for this relay. It connects on first use.
     #[must_use]

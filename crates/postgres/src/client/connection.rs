@@ -106,7 +106,7 @@ pub struct TlsSettings {
 
 /// The TCP keepalive settings of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Keepalive {
+pub(crate) struct Keepalive {
     /// Whether keepalive is enabled.
     pub enabled: bool,
     /// The idle time before the first probe.
@@ -165,9 +165,9 @@ pub struct ConnectionSettings {
 
 impl ConnectionSettings {
     /// The default port.
-    pub const DEFAULT_PORT: u16 = 5432;
+    pub(crate) const DEFAULT_PORT: u16 = 5432;
     /// The default time limit for connecting, TLS and authentication together.
-    pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+    pub(crate) const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Creates settings for one server, role and database, with defaults for everything else.
     pub fn new(endpoint: Endpoint, user: impl Into<String>, database: impl Into<String>) -> Self {
@@ -221,14 +221,14 @@ impl ConnectionSettings {
 
     /// Appends a server to the host list.
     #[must_use]
-    pub fn with_endpoint(mut self, endpoint: Endpoint) -> Self {
+    pub(crate) fn with_endpoint(mut self, endpoint: Endpoint) -> Self {
         self.endpoints.push(endpoint);
         self
     }
 
     /// Sets the password.
     #[must_use]
-    pub fn with_password(mut self, password: impl Into<String>) -> Self {
+    pub(crate) fn with_password(mut self, password: impl Into<String>) -> Self {
         self.passwords.fixed = Some(Secret(password.into()));
         self
     }
@@ -253,7 +253,7 @@ impl ConnectionSettings {
 
     /// Sets the TLS settings.
     #[must_use]
-    pub fn with_tls(mut self, tls: TlsSettings) -> Self {
+    pub(crate) fn with_tls(mut self, tls: TlsSettings) -> Self {
         self.tls = tls;
         self
     }
@@ -267,21 +267,21 @@ impl ConnectionSettings {
 
     /// Sets the name that `pg_stat_activity` shows.
     #[must_use]
-    pub fn with_application_name(mut self, name: impl Into<String>) -> Self {
+    pub(crate) fn with_application_name(mut self, name: impl Into<String>) -> Self {
         self.application_name = name.into();
         self
     }
 
     /// Sets command-line options for the server, such as `-c work_mem=8MB`. walpost's own options take precedence.
     #[must_use]
-    pub fn with_options(mut self, options: impl Into<String>) -> Self {
+    pub(crate) fn with_options(mut self, options: impl Into<String>) -> Self {
         self.options = Some(options.into());
         self
     }
 
     /// Sets TCP keepalive.
     #[must_use]
-    pub fn with_keepalive(mut self, keepalive: Keepalive) -> Self {
+    pub(crate) fn with_keepalive(mut self, keepalive: Keepalive) -> Self {
         self.keepalive = keepalive;
         self
     }
@@ -344,7 +344,7 @@ impl ConnectionSettings {
 
     /// Returns the TCP keepalive settings.
     #[must_use]
-    pub fn keepalive(&self) -> &Keepalive {
+    pub(crate) fn keepalive(&self) -> &Keepalive {
         &self.keepalive
     }
 }

@@ -42,7 +42,7 @@ pub struct SlotNameError {
 
 impl SlotName {
     /// The maximum length in bytes (`NAMEDATALEN - 1`).
-    pub const MAX_LENGTH: usize = 63;
+    pub(crate) const MAX_LENGTH: usize = 63;
 
     /// Validates a slot name by PostgreSQL's rules.
     ///

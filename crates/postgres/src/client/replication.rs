@@ -191,7 +191,7 @@ pub(crate) async fn identify_system(
 ///
 /// # Errors
 /// A replication session cannot be opened, or the command fails.
-pub async fn timeline_history(
+pub(crate) async fn timeline_history(
     settings: &ConnectionSettings,
     endpoint: &Endpoint,
     timeline: Timeline,

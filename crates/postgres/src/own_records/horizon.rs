@@ -102,7 +102,7 @@ pub async fn store(session: &Session, relay: &str, server: &ServerState, horizon
 ///
 /// # Errors
 /// The session has ended, or the table is locked.
-pub async fn forget_file(session: &Session, file: u32) -> Result<(), Error> {
+pub(crate) async fn forget_file(session: &Session, file: u32) -> Result<(), Error> {
     if !RelayTable::Horizon.is_usable(session).await? {
         return Ok(());
     }

@@ -196,7 +196,7 @@ impl OutboxRecords<'_> {
 /// publication, in the same transaction. If the relay has streamed without a table, the rows in it count as skipped.
 /// A migration runs without walpost, so this SQL repeats that rule of the plan.
 #[must_use]
-pub fn record_sql(relay: &str, slot: &SlotName, outboxes: &[Outbox]) -> String {
+pub(crate) fn record_sql(relay: &str, slot: &SlotName, outboxes: &[Outbox]) -> String {
     let rows: Vec<String> = outboxes.iter().filter(|outbox| outbox.input() != Input::Messages).map(values_of).collect();
     let variables = format!(
         "    own_source text := {};

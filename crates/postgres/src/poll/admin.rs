@@ -304,12 +304,7 @@ impl PolledTable {
         self.make_ready(session, &condition).await
     }
 
-    /// Deletes the rows that match a filter, and returns their number.
-    pub async fn drop_blocking(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
-        self.drop_and_record(session, filter, &DeleteRecorder::default()).await
-    }
-
-    /// Like [`drop_blocking`](Self::drop_blocking), and records the count in the same transaction.
+    /// Deletes the rows that match a filter, and returns their number. It records that in the same transaction.
     pub async fn drop_and_record(
         &self,
         session: &Session,

@@ -47,11 +47,7 @@ impl PolledTable {
     ///
     /// This needs no lease, because a row that stays parked still blocks the released rows after it. A key whose first
     /// row is locked is skipped, because the next read would only park its other rows again.
-    pub async fn sweep(&self, session: &Session) -> Result<Sweep, Error> {
-        self.sweep_except(session, &mut RejectedRows::default()).await
-    }
-
-    /// Like [`sweep`](Self::sweep), but remembers the rows that cannot be released.
+    /// `rejected` remembers the rows that cannot be released.
     pub async fn sweep_except(&self, session: &Session, rejected: &mut RejectedRows) -> Result<Sweep, Error> {
         let heads = self.heads(session).await?;
         let mut released = 0;

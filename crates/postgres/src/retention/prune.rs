@@ -1,7 +1,7 @@
 //! Counts and removes the expired rows of one outbox that are proven to be published.
 
 pub mod batch;
-pub mod expired;
+pub(crate) mod expired;
 
 use walpost_core::rows::{Facts, Reason, State};
 use walpost_core::time::Timestamp;

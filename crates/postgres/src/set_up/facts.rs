@@ -187,7 +187,7 @@ impl Facts {
 
     /// Returns whether any of the relay's tables exists.
     #[must_use]
-    pub fn has_relay_tables(&self) -> bool {
+    pub(crate) fn has_relay_tables(&self) -> bool {
         RelayTable::ALL.into_iter().any(|table| self.has(table))
     }
 

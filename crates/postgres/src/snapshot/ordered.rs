@@ -125,34 +125,27 @@ impl Cursors {
     }
 }
 
-/// Selects rows by their identifying columns.
+/// Leaves out rows by their identifying columns.
 #[derive(Debug, Clone, Default)]
 pub struct RowFilter {
     columns: Vec<usize>,
     rows: RowSet,
-    includes: bool,
 }
 
 impl RowFilter {
     /// Selects all rows except these. `columns` are the indexes of the identifying columns.
     #[must_use]
     pub fn except(rows: RowSet, columns: Vec<usize>) -> Self {
-        Self { columns, rows, includes: false }
-    }
-
-    /// Selects only these rows.
-    #[must_use]
-    pub fn only(rows: RowSet, columns: Vec<usize>) -> Self {
-        Self { columns, rows, includes: true }
+        Self { columns, rows }
     }
 
     fn selects(&self, cells: &[u8]) -> bool {
         if self.rows.is_empty() {
-            return !self.includes;
+            return true;
         }
         let texts = texts(cells);
         let cell = |index: &usize| texts.get(*index).and_then(Option::as_deref).map_or(Cell::Null, Cell::Text);
-        self.rows.contains(RowKey::of(self.columns.iter().map(cell))) == self.includes
+        !self.rows.contains(RowKey::of(self.columns.iter().map(cell)))
     }
 }
 

@@ -47,7 +47,7 @@ pub struct StreamSettings {
 
 impl StreamSettings {
     /// PostgreSQL's default. The server drops the connection after this long without a message from the client.
-    pub const DEFAULT_WAL_SENDER_TIMEOUT: Duration = Duration::from_secs(60);
+    pub(crate) const DEFAULT_WAL_SENDER_TIMEOUT: Duration = Duration::from_secs(60);
 
     /// Creates settings that stream the publications from `start`. The first status update confirms `acknowledged`.
     ///

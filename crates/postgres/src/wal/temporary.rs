@@ -78,15 +78,6 @@ impl TemporarySlot {
         self.session.stream(&read, &[&self.publications]).await.map(Changes)
     }
 
-    /// Returns a transaction ID such that every older transaction has ended, and is not waiting in the slot.
-    ///
-    /// # Errors
-    /// The server cannot decode the WAL.
-    pub async fn oldest_pending_xid(&self) -> Result<u32, Error> {
-        let (running, _) = crate::xid::oldest_running_xid(&self.session).await?;
-        self.oldest_waiting_xid(running.into()).await
-    }
-
     /// Returns the oldest of `limit` and the transactions that are waiting in the slot.
     ///
     /// # Errors

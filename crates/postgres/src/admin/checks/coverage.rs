@@ -52,13 +52,6 @@ impl Coverage {
         by_oid
     }
 
-    /// Returns a text that changes whenever the catalog entries that publish this outbox do.
-    #[must_use]
-    pub fn fingerprint(&self, table: &TableName) -> String {
-        let texts: Vec<String> = self.entries(table).iter().map(entry_fingerprint).collect();
-        texts.join(" ")
-    }
-
     /// Returns the outboxes that no longer have any of their earlier catalog entries unchanged.
     #[must_use]
     pub fn changes_since<'a>(&self, before: &'a Self) -> Vec<(&'a TableName, Change)> {
@@ -91,15 +84,6 @@ fn entries_of(table: &TableName, publications: &[Publication]) -> Vec<Entry> {
         }
     }
     entries
-}
-
-fn entry_fingerprint(entry: &Entry) -> String {
-    let Entry { publication, writer, .. } = entry;
-    let relation = entry.relation.unwrap_or(0);
-    let members: Vec<String> = entry.members.iter().map(u32::to_string).collect();
-    let members = members.join(",");
-    let restriction = entry.restriction.as_deref().unwrap_or_default();
-    format!("{publication}/{writer}/{relation}/{members}/{restriction}")
 }
 
 /// Returns the mildest change among the entries. One unchanged entry guarantees that no row was skipped.

@@ -13,7 +13,7 @@ use crate::admin::publication_sql;
 /// Reports inheritance children of an outbox, whose rows are skipped. pgoutput sends a row under the name of its own
 /// table, and uses the parent's name only for partitions.
 #[must_use]
-pub fn heirs(tables: &[InspectedTable]) -> Vec<Finding> {
+pub(crate) fn heirs(tables: &[InspectedTable]) -> Vec<Finding> {
     let is_outbox = |name: &&TableName| tables.iter().any(|outbox| outbox.subject.table == **name);
     let finding = |inspected: &InspectedTable| {
         let children = &inspected.found.as_ref()?.heirs;

@@ -9,7 +9,7 @@ use walpost_core::table::TableName;
 use super::names;
 use crate::catalog_sql::{members_of, named_tables, published_among, published_tables, row_filter, schema_member};
 use crate::client::error::Error;
-use crate::client::identifier::{SlotName, quote_identifier};
+use crate::client::identifier::quote_identifier;
 use crate::client::sql::{Session, field, table_name};
 
 /// A publication.
@@ -182,32 +182,10 @@ fn publications_sql(extent: &Extent<'_>) -> String {
     )
 }
 
-// A catalog row that is not older than the slot's catalog_xmin did not exist for all of the slot's WAL. `age` is
-// negative for a transaction that is older than half of the transaction id space.
-fn late_members_sql() -> String {
-    format!(
-        "SELECT (SELECT nspname::text FROM pg_namespace WHERE oid = c.relnamespace) AS schema, c.relname::text AS name,
-                bool_and(coalesce(m.is_added, false)) AS is_added
-         FROM pg_replication_slots s, pg_publication p CROSS JOIN LATERAL ({}) AS published
-         JOIN pg_class c ON c.oid = published.relid
-         LEFT JOIN LATERAL (SELECT bool_and(age(writer) BETWEEN 0 AND age(s.catalog_xmin)) AS is_added FROM {}) m ON true
-         WHERE s.slot_name = $1 AND p.pubname::text = ANY ($2) AND p.pubinsert GROUP BY 1, 2
-         HAVING bool_and(coalesce(m.is_added, false) OR age(p.xmin) BETWEEN 0 AND age(s.catalog_xmin)) ORDER BY 1, 2",
-        published_tables("true"),
-        members_of("p.oid", "c.oid"),
-    )
-}
-
 /// Reads the publications with these names, and omits those that do not exist.
 pub async fn publications(session: &Session, names: &[String]) -> Result<Vec<Publication>, Error> {
     let all = None::<&[&str]>;
     assemble(&session.query_prepared(&WHOLE, &[&names, &all, &all, &false]).await?)
-}
-
-/// Like [`publications`], but a publication FOR ALL TABLES lists only the tables with these unqualified names. That is
-/// much cheaper in a large database. Only those tables have their row filter.
-pub async fn publications_of(session: &Session, names: &[String], tables: &[&str]) -> Result<Vec<Publication>, Error> {
-    assemble(&session.query_prepared(&WHOLE, &[&names, &tables, &tables, &false]).await?)
 }
 
 /// Like [`publications`], but only the tables with these unqualified names have their row filter, their
@@ -246,20 +224,6 @@ fn assemble(rows: &[Row]) -> Result<Vec<Publication>, Error> {
         }
     }
     Ok(publications)
-}
-
-/// Returns the tables that were added to these publications, or whose publication was altered, after the start of the
-/// WAL that the slot retains, as far as the catalog shows. The stream omits rows that were not published at the time of
-/// their commit.
-pub async fn late_members(
-    session: &Session,
-    slot: &SlotName,
-    publications: &[String],
-) -> Result<Vec<LateMember>, Error> {
-    let statement = late_members_sql();
-    let rows = session.query(&statement, &[&slot.as_str(), &publications]).await?;
-    let late = |row| Ok(LateMember { table: table_name(row, "schema", "name")?, is_added: field(row, "is_added")? });
-    rows.iter().map(late).collect()
 }
 
 fn without_tables(row: &Row) -> Result<Publication, Error> {

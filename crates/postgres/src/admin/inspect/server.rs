@@ -114,7 +114,7 @@ FROM pg_roles r WHERE r.rolname = current_user";
 impl Server {
     /// Returns an error message and a hint if all replication slots are in use.
     #[must_use]
-    pub fn no_room_for_a_slot(&self) -> Option<(String, &'static str)> {
+    pub(crate) fn no_room_for_a_slot(&self) -> Option<(String, &'static str)> {
         let Problem { code, what, .. } = self.slots_exhausted()?;
         let hint = "raise max_replication_slots and restart PostgreSQL, or drop an unused slot with: SELECT \
                     pg_drop_replication_slot('SLOT_NAME')";

@@ -154,7 +154,7 @@ impl RelayTable {
     }
 
     /// Returns whether it exists, and the role may read it.
-    pub async fn is_readable(self, session: &Session) -> Result<bool, Error> {
+    pub(crate) async fn is_readable(self, session: &Session) -> Result<bool, Error> {
         Ok(self.read_access(session).await? == TableAccess::Granted)
     }
 
