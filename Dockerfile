@@ -3,9 +3,9 @@
 #   docker build -t walpost .                                    compiles the sources
 #   docker build -t walpost --build-context binary=DIRECTORY .   wraps an unpacked archive of `cargo xtask dist`
 #
-FROM rust:1.95.0-slim-bookworm AS build
+FROM rust:1.100.1-slim-bookworm AS build
 # The image's own toolchain, without the components for developers that rust-toolchain.toml asks for.
-ENV RUSTUP_TOOLCHAIN=1.95.0
+ENV RUSTUP_TOOLCHAIN=1.100.1
 RUN apt-get update && apt-get install -y --no-install-recommends g++ make perl pkg-config zlib1g-dev \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src

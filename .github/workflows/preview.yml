@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 120
     # Debian 12 sets the oldest glibc that the binary supports. The smoke tests run buildah.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged --shm-size 1g
     steps:
       - uses: actions/checkout@v6.0.1

@@ -39,7 +39,7 @@ jobs:
           - testkit
     # Some tests mount file systems and run buildah.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged --shm-size 1g
     steps:
       - uses: actions/checkout@v6.0.1
@@ -89,7 +89,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     # Debian 12 sets the oldest glibc that the binary supports. The smoke tests run buildah.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged --shm-size 1g
     steps:
       - uses: actions/checkout@v6.0.1

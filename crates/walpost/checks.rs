@@ -26,10 +26,9 @@ pub(crate) use context::{Context, Position};
 use futures_util::future::join_all;
 use list::{LIST, Milestone, Rule, Sign};
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
 
@@ -327,10 +326,11 @@ pub(crate) fn is_error(finding: &Finding) -> bool {
 }
 
 fn failure_finding(error: &PostgresError) -> Finding {
-    let remedy = match error {
-        // The error message already includes the next step.
-        PostgresError::Unreachable { .. } => "",
-        error => error.remedy().unwrap_or("try again"),
-    };
-    Finding::parse(codes::POSTGRES_REFUSED, "source.url", &chain(error)).also(Hint::parse(remedy))
+    failed_request("source.url", error.problem())
+}
+
+/// Reports a request that has failed. If its problem has no next step, the failure may be temporary.
+fn failed_request(subject: &str, problem: Problem) -> Finding {
+    let finding = Finding::of(Severity::Error, subject, problem);
+    if finding.hint.is_empty() { finding.hint("try again") } else { finding }
 }

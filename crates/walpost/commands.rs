@@ -72,7 +72,15 @@ pub(crate) use shadow::{Shadow, shadow};
 pub(crate) use status::{StatusFormat, status, watch};
 pub(crate) use tail::{Tail, tail};
 pub(crate) use wait::wait;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 
 pub(crate) use crate::exit::Outcome;
+use crate::exit::{CommandError, Exit};
 pub(crate) use crate::operations::recovering::lost_slot::Fill;
 use crate::output::counted;
+
+/// Returns the error for a failed system call, such as one that installs a signal handler.
+pub(crate) fn system_error(error: &std::io::Error) -> CommandError {
+    CommandError::new(Exit::Unexpected, Problem::new(codes::UNEXPECTED, error.to_string()))
+}

@@ -17,6 +17,7 @@ mod interpolate;
 pub(crate) mod key_file;
 pub(crate) mod log_filter;
 mod overrides;
+mod problems;
 mod purpose;
 pub mod raw;
 mod reader;
@@ -38,6 +39,7 @@ pub(crate) mod fake;
 #[cfg(feature = "kafka")]
 mod tests;
 
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 
@@ -51,6 +53,9 @@ use raw::File;
 use reader::TomlReader;
 pub(crate) use settings::Settings;
 use toml::de::DeTable;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_sink::ValueType;
 
@@ -87,7 +92,7 @@ pub(crate) const PACKAGED_FILE: &str = "/etc/walpost/walpost.toml";
 pub(crate) fn is_replaced_by_variables(path: &Path, env: &dyn Environment) -> bool {
     ["walpost.toml", PACKAGED_FILE].map(Path::new).contains(&path)
         && overrides::define_an_outbox(env)
-        && env.can_read(path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+        && env.can_read(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
 /// Reads and validates a configuration file, with the keys that environment variables set.
@@ -98,12 +103,16 @@ pub(crate) fn load(purpose: Purpose, path: &Path, env: &dyn Environment) -> Resu
     if is_replaced_by_variables(path, env) {
         return parse_for(purpose, "", false, env).map_err(|errors| Error::Invalid { path: VARIABLES.into(), errors });
     }
-    let text = env.read_configuration(path).map_err(|source| {
-        let path = if input::looks_like_content(path) { input::shown(path).into() } else { path.to_owned() };
-        Error::Unreadable { path, source }
-    })?;
+    let text = env.read_configuration(path).map_err(|cause| unreadable(path, &cause))?;
     let is_public = env.is_readable_by_all(path);
     parse_for(purpose, &text, is_public, env).map_err(|errors| Error::Invalid { path: path.to_owned(), errors })
+}
+
+fn unreadable(path: &Path, cause: &io::Error) -> Error {
+    let hint = Hint::new("choose another file with -c or WALPOST_CONFIG, or write one with: ")
+        .shell("walpost config new --layout debezium --url URL > walpost.toml");
+    let what = format!("cannot read the configuration file \"{}\"", input::shown(path));
+    Error::Unreadable(Box::new(Problem::new(codes::CONFIG_UNREADABLE, what).hint(hint).caused_by(cause)))
 }
 
 /// Parses and validates the text of a configuration file.
@@ -193,13 +202,17 @@ fn syntax_findings(text: &str, syntax_errors: &[toml::de::Error]) -> Vec<KeyFind
         let is_duplicate = error.message().contains("duplicate key");
         let key = error.span().filter(|_| is_duplicate).and_then(|span| key_at(text, span)).unwrap_or_default();
         let hint = match error.message() {
-            _ if is_duplicate => "; set each key once per section, and each section once per file",
+            _ if is_duplicate => "set each key once per section, and each section once per file",
             message if message.contains("dotted key") => {
-                "; quote dotted names, one per line, as in \"key.converter\" = \"…\""
+                "quote dotted names, one per line, as in \"key.converter\" = \"…\""
             }
             _ => "",
         };
-        findings.error(key, place, format!("[config_syntax] invalid TOML: {}{hint}", error.message()));
+        findings.error(
+            key,
+            place,
+            Problem::new(codes::CONFIG_SYNTAX, "invalid TOML").cause(error.message()).hint(hint),
+        );
     }
     findings.into_sorted().0
 }
@@ -222,24 +235,22 @@ fn detect_other_format(text: &str) -> Option<KeyFinding> {
             .any(|start| line.starts_with(start))
     });
     let is_json = text.trim_start().starts_with('{');
-    let reason = match (is_connector || (is_json && text.contains("connector.class")), is_json) {
-        (true, _) => {
-            "[config_is_connector] the file looks like a Debezium connector configuration; convert it with \
-             `walpost import debezium FILE > walpost.toml`"
-        }
-        (false, true) => {
-            "[config_is_json] the file is JSON, but walpost expects TOML; for an example, see \
-             `walpost man --read configuration`"
-        }
+    let problem = match (is_connector || (is_json && text.contains("connector.class")), is_json) {
+        (true, _) => Problem::new(codes::CONFIG_IS_CONNECTOR, "the file looks like a Debezium connector configuration")
+            .hint("convert it with `walpost import debezium FILE > walpost.toml`"),
+        (false, true) => Problem::new(codes::CONFIG_IS_JSON, "the file is JSON, but walpost expects TOML")
+            .hint("for an example, see `walpost man --read configuration`"),
         (false, false) => return None,
     };
-    Some(KeyFinding { key: String::new(), place: None, reason: reason.to_owned() })
+    Some(KeyFinding { key: String::new(), place: None, problem })
 }
 
 /// Warns about each literal password. Call it only for a world-readable file.
 fn warn_about_secrets(file: &File, findings: &mut Findings) {
-    const WARNING: &str = "[config_secret_exposed] this password is in a world-readable file; run chmod 600 on the \
-                           file, or replace the password with ${VARIABLE} or ${file:/path}";
+    let exposed = |noun: &str| {
+        Problem::new(codes::CONFIG_SECRET_EXPOSED, format!("this {noun} is in a world-readable file"))
+            .hint(format!("run chmod 600 on the file, or replace the {noun} with ${{VARIABLE}} or ${{file:/path}}"))
+    };
     let url = &file.source.url;
     let is_literal = |unexpanded: &str| !unexpanded.is_empty() && !unexpanded.contains("${");
     let unexpanded = url.value.as_ref().map(|url| blank_references(&url.unexpanded));
@@ -247,14 +258,14 @@ fn warn_about_secrets(file: &File, findings: &mut Findings) {
     let parameter =
         unexpanded.as_ref().and_then(|url| walpost_postgres::ConnectionSettings::parameter_in(url, "password"));
     if password.or(parameter.as_deref()).is_some_and(is_literal) && !overrides::is_variable(url.place) {
-        findings.warn(&url.key, url.place, WARNING);
+        findings.warn(&url.key, url.place, exposed("password"));
     }
     let registries = file.steps.iter().filter_map(|steps| steps.registry.as_ref());
     let secrets = registries.flat_map(|registry| [(&registry.password, "password"), (&registry.token, "token")]);
     for (field, noun) in secrets.chain([(&file.http.token, "token")]) {
         if field.value.as_ref().is_some_and(|text| is_literal(&text.unexpanded)) && !overrides::is_variable(field.place)
         {
-            findings.warn(&field.key, field.place, WARNING.replace("password", noun));
+            findings.warn(&field.key, field.place, exposed(noun));
         }
     }
     for options in &file.destinations {
@@ -268,14 +279,14 @@ fn warn_about_secrets(file: &File, findings: &mut Findings) {
             };
             if secret.is_some_and(is_literal) && !overrides::is_variable(property.place) {
                 let key = reader::join(&options.key, &property.name);
-                findings.warn(key, property.place, WARNING.replace("password", "secret"));
+                findings.warn(key, property.place, exposed("secret"));
             }
         }
     }
     let kafka = &file.sink.kafka;
     let in_file = kafka.value.0.iter().filter(|property| !overrides::is_variable(property.place));
     for property in in_file.filter(|property| is_secret(&property.name) && is_literal(&property.unexpanded)) {
-        findings.warn(format!("{}.\"{}\"", kafka.key, property.name), property.place, WARNING);
+        findings.warn(format!("{}.\"{}\"", kafka.key, property.name), property.place, exposed("password"));
     }
 }
 

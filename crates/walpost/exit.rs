@@ -3,9 +3,7 @@
 use std::fmt::Write;
 use std::io::Write as _;
 
-use walpost_core::codes::{self, Code};
 use walpost_core::problem::Problem;
-use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::client::error::Class;
@@ -118,22 +116,7 @@ impl Exit {
     pub(crate) fn of_source(class: Class) -> Self {
         match class {
             Class::Transient | Class::ShuttingDown => Self::Unreachable,
-            Class::SlotBusy | Class::NeedsOperator(_) | Class::Undecodable | Class::Unforeseen => Self::SourceRefused,
-        }
-    }
-
-    /// The error code for a message that has none of its own.
-    fn default_error_code(self) -> Code {
-        match self {
-            Self::Usage => codes::USAGE,
-            Self::Configuration => codes::CONFIG_INVALID_VALUE,
-            Self::SourceRefused => codes::POSTGRES_REFUSED,
-            Self::SinkRefused => codes::SINK_REFUSED,
-            Self::BadRow => codes::ROW_UNPUBLISHABLE,
-            Self::OutputClosed => codes::OUTPUT_FAILED,
-            Self::CheckpointRefused => codes::CHECKPOINT_REFUSED,
-            Self::Unreachable => codes::SERVER_UNREACHABLE,
-            _ => codes::UNEXPECTED,
+            Class::SlotBusy | Class::NeedsOperator | Class::Undecodable | Class::Unforeseen => Self::SourceRefused,
         }
     }
 
@@ -160,107 +143,53 @@ impl Exit {
     }
 }
 
-/// An error, with the exit status that it causes.
-#[derive(Debug, thiserror::Error)]
-#[error("{cause:#}")]
+/// The problems that end a command, with the exit status that they cause.
+#[derive(Debug)]
 pub(crate) struct CommandError {
-    /// The exit status.
-    pub exit: Exit,
-    /// The error. It is displayed on one line, with its chain of causes.
-    pub cause: anyhow::Error,
+    pub(crate) exit: Exit,
+    /// They are independent of each other. There is at least one.
+    pub(crate) problems: Vec<Problem>,
 }
 
 impl CommandError {
-    /// Wraps an error.
-    pub(crate) fn because(exit: Exit, cause: impl Into<anyhow::Error>) -> Self {
-        Self { exit, cause: cause.into() }
+    pub(crate) fn new(exit: Exit, problem: impl Into<Problem>) -> Self {
+        Self { exit, problems: vec![problem.into()] }
     }
 
-    /// Creates an error from one message.
-    pub(crate) fn with_message(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, cause: anyhow::Error::msg(message.into()) }
+    pub(crate) fn of_all(exit: Exit, problems: impl IntoIterator<Item = impl Into<Problem>>) -> Self {
+        Self { exit, problems: problems.into_iter().map(Into::into).collect() }
     }
 
     /// Creates the error for invalid arguments.
-    pub(crate) fn usage(message: impl Into<String>) -> Self {
-        Self::with_message(Exit::Usage, message)
+    pub(crate) fn usage(problem: impl Into<Problem>) -> Self {
+        Self::new(Exit::Usage, problem)
     }
 
     /// Creates the error for a problem in the database that an operator must fix.
-    pub(crate) fn refusal(finding: &Finding) -> Self {
-        Self::of_findings(Exit::SourceRefused, vec![finding.clone()])
+    pub(crate) fn refusal(problem: impl Into<Problem>) -> Self {
+        Self::new(Exit::SourceRefused, problem)
     }
 
-    /// Creates an error from independent findings.
-    pub(crate) fn of_findings(exit: Exit, findings: Vec<Finding>) -> Self {
-        Self::because(exit, Findings(findings))
-    }
-
-    /// Creates an error from several independent messages.
-    pub(crate) fn with_messages<'a>(exit: Exit, messages: impl IntoIterator<Item = &'a String>) -> Self {
-        Self::because(exit, Messages(messages.into_iter().cloned().collect()))
-    }
-
-    /// Returns one message for each problem, without an `error:` label.
-    #[must_use]
-    pub(crate) fn messages(&self) -> Vec<String> {
-        if let Some(Findings(findings)) = self.cause.downcast_ref() {
-            return findings.iter().map(Finding::to_string).collect();
-        }
-        match self.cause.downcast_ref::<Messages>() {
-            Some(Messages(messages)) => messages.clone(),
-            None => vec![format!("{:#}", self.cause)],
-        }
-    }
-
-    /// Returns the [messages](Self::messages) with typed commands. It searches only an error that is plain text.
-    pub(crate) fn lines(&self) -> Vec<Hint> {
-        if let Some(problem) = self.cause.downcast_ref::<Problem>() {
-            return vec![problem.to_line()];
-        }
-        if let Some(Findings(findings)) = self.cause.downcast_ref() {
-            return findings.iter().map(Finding::to_line).collect();
-        }
-        self.messages().iter().map(|message| Hint::parse(message)).collect()
+    /// Returns the first problem, for a report that has room for one. Any others follow its next step.
+    pub(crate) fn problem(&self) -> Problem {
+        Problem::joined(&self.problems)
     }
 
     /// Returns the line that `Display` writes, with typed commands.
     pub(crate) fn to_line(&self) -> Hint {
-        self.lines().into_iter().fold(Hint::default(), Hint::also)
-    }
-
-    /// Returns all problems on one line, each with its code.
-    pub(crate) fn coded_message(&self) -> String {
-        Vec::from_iter(self.problems().iter().map(Problem::to_string)).join("; ")
-    }
-
-    /// Returns each problem with its parts. Plain errors are read from their messages.
-    pub(crate) fn problems(&self) -> Vec<Problem> {
-        if let Some(problem) = self.cause.downcast_ref::<Problem>() {
-            return vec![problem.clone()];
-        }
-        if let Some(Findings(findings)) = self.cause.downcast_ref() {
-            return findings.iter().cloned().map(Problem::from).collect();
-        }
-        self.messages().iter().map(|message| Problem::parse(self.exit.default_error_code(), message)).collect()
+        self.problem().to_line()
     }
 }
 
-/// Several independent error messages.
-#[derive(Debug, thiserror::Error)]
-#[error("{}", .0.join("; "))]
-struct Messages(Vec<String>);
-
-/// Several independent findings.
-#[derive(Debug, thiserror::Error)]
-#[error("{}", Vec::from_iter(.0.iter().map(Finding::to_string)).join("; "))]
-struct Findings(Vec<Finding>);
+walpost_core::error_with_problem!(CommandError);
 
 /// The result of a command: its exit status, or an error.
 pub(crate) type Outcome = Result<Exit, CommandError>;
 
 #[cfg(test)]
 mod tests {
+    use walpost_core::codes;
+
     use super::*;
 
     #[test]
@@ -273,22 +202,10 @@ mod tests {
     }
 
     #[test]
-    fn displays_the_chain_of_causes_on_one_line() {
-        let cause = anyhow::Error::msg("connection refused").context("the broker is unreachable");
-        assert_eq!(
-            CommandError::because(Exit::SinkRefused, cause).to_string(),
-            "the broker is unreachable: connection refused"
-        );
-    }
-
-    #[test]
-    fn keeps_several_messages_separate() {
-        let messages = ["the table is missing", "the role may not create"].map(str::to_owned);
-        assert_eq!(CommandError::with_messages(Exit::SourceRefused, &messages).messages(), messages);
-        let cause = anyhow::Error::msg("connection refused").context("the broker is unreachable");
-        assert_eq!(
-            CommandError::because(Exit::SinkRefused, cause).messages(),
-            ["the broker is unreachable: connection refused"]
-        );
+    fn keeps_several_problems_separate_and_displays_all() {
+        let missing = Problem::new(codes::OUTBOX_TABLE_MISSING, "the table is missing").hint("create it");
+        let error = CommandError::of_all(Exit::SourceRefused, [missing, Problem::new(codes::USAGE, "no")]);
+        assert_eq!(error.problems.len(), 2);
+        assert_eq!(error.to_string(), "[outbox_table_missing] the table is missing; create it; [usage] no");
     }
 }

@@ -6,6 +6,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::text_file::decode;
 
 /// The file name that stands for standard input on the command line.
@@ -36,9 +38,8 @@ fn read_from(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let length = source.take(limit).read_to_end(&mut bytes)?;
     if u64::try_from(length).is_ok_and(|length| length >= limit) {
         let mebibytes = limit >> 20;
-        return Err(invalid(format!(
-            "[file_too_large] the file has {limit} bytes or more, and must be smaller than {mebibytes} MiB"
-        )));
+        let what = format!("the file has {limit} bytes or more, and must be smaller than {mebibytes} MiB");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, Problem::new(codes::FILE_TOO_LARGE, what)));
     }
     Ok(bytes)
 }
@@ -60,10 +61,6 @@ pub(crate) fn shown(path: &Path) -> String {
     } else {
         path.display().to_string()
     }
-}
-
-fn invalid(message: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
 #[cfg(test)]

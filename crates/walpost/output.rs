@@ -74,6 +74,16 @@ pub(crate) fn warning(warning: &Problem) {
     error_problem(&ProblemLines::new("warning", warning.clone()));
 }
 
+/// Prints a warning as part of a report.
+pub(crate) fn report_warning(warning: Problem) {
+    report_problem(&ProblemLines::new("warning", warning));
+}
+
+/// Prints a note to standard error.
+pub(crate) fn note(note: Problem) {
+    error_problem(&ProblemLines::new("note", note));
+}
+
 /// Escapes the control characters that a terminal would act on, except newlines and tabs.
 pub(crate) fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());

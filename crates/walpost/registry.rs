@@ -16,9 +16,9 @@ pub(crate) use login::Authorization;
 use walpost_core::codes;
 use walpost_core::diagnostics::route_error::{PendingSchema, RouteError};
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
-use walpost_core::problem::text::leading_code;
 use walpost_core::time::Timestamp;
 use walpost_events::freshness::{Commit, Decision, Fetch, Outcome, Policy};
 use walpost_events::registry::{Encoder, Schemas};
@@ -123,7 +123,7 @@ impl Schemas for Registry {
         }
         match (decision, &subject.encoder) {
             (Decision::Use | Decision::UseAndFetch, Some(encoder)) => Ok(Arc::clone(encoder)),
-            (Decision::Reject, _) => Err(RowError::new(subject.unavailable(name).reason).into()),
+            (Decision::Reject, _) => Err(RowError::new(subject.problem(name)).into()),
             _ => Err(RouteError::Pending(subject.unavailable(name))),
         }
     }
@@ -158,16 +158,19 @@ impl Subject {
         })
     }
 
+    /// Returns why the subject has no encoder.
+    fn problem(&self, name: &str) -> Problem {
+        if let Some(error) = &self.error {
+            return error.problem();
+        }
+        let what = format!("the schema registry has not answered yet for subject {name:?}");
+        Problem::new(codes::REGISTRY_UNAVAILABLE, what)
+    }
+
     fn unavailable(&self, name: &str) -> PendingSchema {
-        let reason = match &self.error {
-            Some(error) => error.to_string(),
-            None => {
-                format!("{} the schema registry has not answered yet for subject {name:?}", codes::REGISTRY_UNAVAILABLE)
-            }
-        };
         let is_missing =
             matches!(self.error, Some(FetchError::Missing(_) | FetchError::Unusable(_) | FetchError::Encrypted(_)));
-        PendingSchema { reason, is_missing }
+        PendingSchema { problem: Arc::new(self.problem(name)), is_missing }
     }
 
     fn record(&mut self, subject: &str, result: Result<Encoder, FetchError>, began: Timestamp) {
@@ -188,11 +191,11 @@ impl Subject {
                 self.failures = 0;
             }
             Err(error) => {
-                let reason = error.to_string();
-                let (code, reason) = leading_code(&reason);
-                let code = code.unwrap_or(codes::REGISTRY_UNAVAILABLE);
-                let finding =
-                    Finding::warning(code, subject, "cannot load a schema from the registry", "").cause(reason);
+                let problem = error.problem();
+                let code = problem.code;
+                let finding = Finding::warning(code, subject, "cannot load a schema from the registry", "")
+                    .cause(problem.message_with_cause())
+                    .hint(problem.hint);
                 let is_new = self.error.as_ref().map(std::mem::discriminant) != Some(std::mem::discriminant(&error));
                 if is_new || self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                     log_finding!(&finding, is_cached = self.encoder.is_some());

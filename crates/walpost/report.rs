@@ -12,7 +12,7 @@ use indicatif::HumanBytes;
 use problems::Detail;
 use walpost_core::codes;
 use walpost_core::delivery::throttle::RateLimit;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::usage::Usage;

@@ -44,6 +44,6 @@ fuzz_target!(|data: &[u8]| {
     let mut binding = router.bind(&relation, &Description::default());
     match router.route(&mut binding, &event) {
         Ok(record) => assert!(!record.topic.is_empty()),
-        Err(fault) => assert!(!fault.reason.is_empty()),
+        Err(error) => assert!(!error.into_rejection().problem.what.is_empty()),
     }
 });

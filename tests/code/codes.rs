@@ -41,7 +41,7 @@ pub(super) fn words_between<'a>(text: &'a str, before: &'a str, after: &'a str) 
 fn every_code_in_the_source_is_documented() {
     let documented = documented();
     for (path, text) in sources(PRODUCT) {
-        let forms = [("\"[", "] "), ("'[", "] "), ("code = \"", "\""), ("or_default(\"", "\"")];
+        let forms = [("\"[", "] "), ("'[", "] "), ("code = \"", "\"")];
         for code in forms.into_iter().flat_map(|(before, after)| words_between(&text, before, after)) {
             assert!(documented.contains(code), "{}: add `{code}` to crates/core/src/codes", path.display());
         }
@@ -91,7 +91,7 @@ fn every_log_event_above_debug_has_a_code() {
     for (path, text) in sources(PRODUCT) {
         for arguments in ["error!(", "warn!(", "info!("].into_iter().flat_map(|start| text.split(start).skip(1)) {
             let arguments = arguments.trim_start().trim_start_matches("target: \"librdkafka\", ");
-            let has_code = ["code,", "code = ", "?code, \"["].iter().any(|start| arguments.starts_with(start));
+            let has_code = ["code,", "code = "].iter().any(|start| arguments.starts_with(start));
             assert!(has_code, "{}: {}", path.display(), arguments.lines().next().unwrap());
             events += 1;
         }

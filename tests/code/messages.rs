@@ -1,4 +1,4 @@
-//! A lasting problem cannot be only logged, and a suggested command names the caller's file.
+//! A lasting problem cannot be only logged, a suggested command names the caller's file, and a problem stays a value.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -35,8 +35,7 @@ fn nature(code: &str) -> Option<Nature> {
 
 /// The codes that a log macro writes as a warning or an error, without a finding.
 fn only_logged() -> BTreeSet<(String, String)> {
-    let logged =
-        find(r#"(?:warn!\(|error!\(|about!\(\s*warn,)[^";]*?(?:"librdkafka", )?(?:code = "|\?code, "\[)(\w+)"#, &[]);
+    let logged = find(r#"(?:warn!\(|error!\(|about!\(\s*warn,)[^";]*?(?:"librdkafka", )?code = "(\w+)"#, &[]);
     assert!(logged.len() > 50, "{logged:?}");
     logged
 }
@@ -136,6 +135,45 @@ fn suggested_commands_come_from_hints() {
         &have_no_caller,
     );
     assert_eq!(literal, BTreeSet::new(), "use `Hint::walpost` or `hint::command`, which add the caller's -c");
+}
+
+#[test]
+fn no_string_starts_with_a_code() {
+    let exempt = [
+        // The stored reason of a deferred row.
+        "core/src/dlq/deferral.rs",
+        // A library for consumers, which has no walpost crate.
+        "crates/inbox/",
+        // SQL can raise only text.
+        ".sql",
+    ];
+    assert_eq!(
+        find(r#""(?:note: |warning: |error: )?(\[(?:[a-z]+_[a-z_]+|usage|unexpected|\{\w*\})\] )"#, &exempt),
+        BTreeSet::new(),
+        "build a `Problem`"
+    );
+    assert_eq!(find(r#"format!\(\s*"(\{\w*\} )[^"]*",\s*codes::"#, &exempt), BTreeSet::new(), "build a `Problem`");
+}
+
+#[test]
+fn nothing_decides_by_the_words_of_a_problem() {
+    let parts = r"\.what|\.(?:summary|without_code|message_with_cause|to_stored|to_line)\(\)";
+    let text = format!(r"(?:{parts}|(?:problem|finding|failure|hint|cause)\.to_string\(\))");
+    let search = r"\s*\.(?:contains|starts_with|ends_with|strip_prefix|strip_suffix|find|split\w*|rsplit\w*|replace)\(";
+    let exempt = [
+        // `summary` leaves out a subject with which the statement starts.
+        "core/src/problem.rs",
+        // It looks for the name of a user's table, in whatever words.
+        "checks/context.rs",
+        // A store keeps a reason only as text, whose command lacks the caller's -c.
+        "commands/dlq/reason.rs",
+    ];
+    assert_eq!(find(&format!("({text}{search})"), &exempt), BTreeSet::new(), "use its code or its topic");
+}
+
+#[test]
+fn nothing_is_kept_for_old_callers() {
+    assert_eq!(find(r"(#\[deprecated|#\[doc\(hidden\)\])", &["crates/inbox/"]), BTreeSet::new());
 }
 
 #[test]

@@ -217,8 +217,8 @@ impl Handover {
         let name = self.rig.database.name();
         let ids = self.rig.sql("SELECT id FROM public.outbox ORDER BY seq");
         let lsns = self.rig.sql(&format!(
-            "SELECT lsn - '0/0'::pg_lsn FROM pg_logical_slot_peek_binary_changes('{name}', NULL, NULL, 'proto_version', '1', \
-             'publication_names', '\"{name}\"') WHERE get_byte(data, 0) = ascii('I')"
+            "SELECT lsn - '0/0'::pg_lsn FROM pg_logical_slot_peek_binary_changes('{name}', NULL, NULL, \
+             'proto_version', '1', 'publication_names', '\"{name}\"') WHERE get_byte(data, 0) = ascii('I')"
         ));
         assert_eq!(ids.len(), lsns.len());
         let inserts = lsns.iter().zip(&ids);

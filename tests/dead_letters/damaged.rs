@@ -118,7 +118,10 @@ fn damaged_column_is_named_and_the_entry_can_be_dropped() {
         let reason = marked[0].fetched.clone().map(|fetched| fetched.unwrap_err());
         let named = damage.map(|column| format!("[dlq_entry_damaged] … {column}"));
         assert_eq!(reason.is_some(), named.is_some(), "{change}: {reason:?}");
-        assert!(reason.unwrap_or_default().says(&named.unwrap_or_default()), "{change}");
+        assert!(
+            reason.map(|problem| problem.to_string()).unwrap_or_default().says(&named.unwrap_or_default()),
+            "{change}"
+        );
         fixture.drop_first(change);
         assert_eq!(fixture.start(), Ok(vec![1]), "{change}");
         assert_eq!(fixture.states(), "1 dropped, 2 replay", "{change}: the parked entry is marked automatically");

@@ -7,9 +7,11 @@ mod topic_policy;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
+use walpost_kafka::checkpoint::checkpoint_topic_findings;
 
 use bytes::Bytes;
 use tokio::runtime::Runtime;
+use walpost_core::codes;
 use walpost_core::port::{Checkpoints, Refusal, Sink, Ticket, TransactionalSink};
 use walpost_core::position::{Checkpoint, Epoch, Identity, SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
@@ -138,11 +140,11 @@ fn checkpoint_topic_is_created_once_and_checked() {
     assert!(matches!(missing, CheckpointError::Read(walpost_kafka::ReadError::Missing { .. })), "{missing:?}");
     assert!(runtime.block_on(store.create()).unwrap());
     assert!(!runtime.block_on(store.create()).unwrap());
-    let findings = runtime.block_on(store.check());
-    assert!(findings.iter().all(|finding| finding.sentence.says("[topic_min_insync_one]")), "{findings:?}");
+    let findings = runtime.block_on(checkpoint_topic_findings(&store));
+    assert!(findings.iter().all(|finding| finding.code == codes::TOPIC_MIN_INSYNC_ONE), "{findings:?}");
     let plain = CheckpointTopic::new(Fixture::settings(&[]), "relay", &fixture.topic);
-    let findings = runtime.block_on(plain.check());
-    assert!(findings[0].remedy.contains("--add-config cleanup.policy=compact"), "{findings:?}");
+    let findings = runtime.block_on(checkpoint_topic_findings(&plain));
+    assert!(findings[0].hint.to_string().contains("--add-config cleanup.policy=compact"), "{findings:?}");
 }
 
 /// Runs a suggested Kafka command exactly as printed.
@@ -161,22 +163,22 @@ fn run_as_typed(command: &str) {
 fn suggested_commands_fix_a_missing_or_uncompacted_checkpoint_topic() {
     let fixture = Fixture::new("remedied");
     let store = fixture.store();
-    let check = || fixture.runtime.block_on(store.check());
+    let check = || fixture.runtime.block_on(checkpoint_topic_findings(&store));
     let missing = check();
-    assert!(missing[0].sentence.says("[topic_missing]"), "{missing:?}");
-    run_as_typed(missing[0].remedy.strip_prefix("run: walpost init, or: ").unwrap());
+    assert!(missing[0].code == codes::TOPIC_MISSING, "{missing:?}");
+    run_as_typed(missing[0].hint.to_string().strip_prefix("run: walpost init, or: ").unwrap());
     // There is only one broker, so requiring two in-sync replicas would make the topic reject all writes.
     let assert_created = || {
         let found = check();
         let [finding] = found.as_slice() else { panic!("{found:?}") };
-        assert!(finding.sentence.says("[topic_min_insync_one]"), "{finding}");
-        assert!(finding.remedy.contains("kafka-reassign-partitions.sh"), "{finding}");
+        assert!(finding.code == codes::TOPIC_MIN_INSYNC_ONE, "{finding}");
+        assert!(finding.hint.to_string().contains("kafka-reassign-partitions.sh"), "{finding}");
     };
     assert_created();
     shared_kafka().configure_topic(&fixture.checkpoints, &[("cleanup.policy", "delete")]).unwrap();
     let deleted = check();
-    assert!(deleted[0].sentence.says("[topic_not_compacted]"), "{deleted:?}");
-    run_as_typed(&deleted[0].remedy);
+    assert!(deleted[0].code == codes::TOPIC_NOT_COMPACTED, "{deleted:?}");
+    run_as_typed(&deleted[0].hint.to_string());
     assert_created();
 }
 
@@ -203,7 +205,7 @@ fn fenced_producer_cannot_commit_and_its_open_transaction_stays_invisible() {
 
     let failure = runtime.block_on(first.commit(&fixture.checkpoint(20))).unwrap_err();
     assert!(first.is_fenced(), "{failure}");
-    assert!(failure.reason.says("[transaction_fenced]"), "{failure}");
+    assert!(failure.to_string().says("[transaction_fenced]"), "{failure}");
     fixture.publish(&mut second, 5..8);
     runtime.block_on(second.commit(&fixture.checkpoint(20))).unwrap();
     assert_eq!(fixture.committed(), numbers(0..8));
@@ -242,7 +244,7 @@ fn timed_out_transaction_is_aborted_and_reported_as_fencing() {
     assert_eq!(fixture.committed(), numbers(0..0));
     let failure = runtime.block_on(sink.commit(&fixture.checkpoint(1))).unwrap_err();
     assert!(sink.is_fenced(), "{failure}");
-    assert!(failure.reason.contains("transaction.timeout.ms = 6000"), "{failure}");
+    assert!(failure.to_string().contains("transaction.timeout.ms = 6000"), "{failure}");
     runtime.block_on(sink.open()).unwrap();
     fixture.publish(&mut sink, 0..3);
     runtime.block_on(sink.commit(&fixture.checkpoint(1))).unwrap();
@@ -394,8 +396,9 @@ fn unreadable_dlq_topic_is_reported_while_events_flow() {
     rig.configure(|config| config.set("http", "stalled_after_ms", "1000"));
     let relay = rig.start_streaming();
     rig.sql(
-        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', 'a', 'Changed', \
-         jsonb_build_object('filling', string_agg(md5(random()::text), '')), 0 FROM generate_series(1, 300)",
+        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), \
+             'order', 'a', 'Changed', jsonb_build_object('filling', string_agg(md5(random()::text), '')), 0 FROM \
+             generate_series(1, 300)",
     );
     eventually("a dead letter", || count_entries(&rig, "waiting") == 1);
     wait_until_ready(&relay);
@@ -428,8 +431,8 @@ fn rejected_dlq_write_retries_the_transaction_without_exiting() {
     shared_kafka().configure_topic(&topic, &[("max.message.bytes", "1000")]).unwrap();
     let relay = rig.start_streaming();
     rig.sql(
-        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', 'a', 'Changed', \
-         jsonb_build_object('seq', 0, 'filling', repeat('0123456789', 900)), 0",
+        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), \
+             'order', 'a', 'Changed', jsonb_build_object('seq', 0, 'filling', repeat('0123456789', 900)), 0",
     );
     rig.insert("b", 1, 3);
     let line = relay.wait_for_log("[dlq_write_failed]", LIMIT).unwrap();

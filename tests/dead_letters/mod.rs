@@ -26,9 +26,11 @@ mod unroutable;
 use std::future::Future;
 
 use bytes::{Bytes, BytesMut};
+use walpost_core::codes;
 use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey, Row};
 use walpost_core::port::DeadLetters;
 use walpost_core::position::{Identity, Timeline};
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Cell, Column, Insert, Message, Relation, Tuple};
 use walpost_core::record::{Header, Record};
@@ -171,7 +173,11 @@ fn dead_letter(ordinal: u64, key: &str, cause: Cause) -> DeadLetter {
 }
 
 fn row_error(reason: &str) -> Cause {
-    Cause::Row(reason.to_owned())
+    Cause::Row(Problem::new(codes::ROW_UNPUBLISHABLE, reason).into())
+}
+
+fn route_error(reason: &str) -> Cause {
+    Cause::Route(Problem::new(codes::TOPIC_MISSING, reason).into())
 }
 
 /// Adds dead letters 1 to 3 with key `a`, 4 and 5 with key `b`, and 6 without a key.
@@ -181,7 +187,7 @@ fn two_queues(fixture: &mut TableFixture) {
         dead_letter(0, "a", row_error("the record is too large")),
         dead_letter(1, "a", Cause::Parked),
         dead_letter(2, "a", Cause::Parked),
-        dead_letter(3, "b", Cause::Route("the topic is missing".to_owned())),
+        dead_letter(3, "b", route_error("the topic is missing")),
         dead_letter(4, "b", Cause::Parked),
         keyless,
     ]);

@@ -76,7 +76,7 @@ fn edge_cases() -> Vec<DeadLetter> {
         DeadLetter {
             parking_key: None,
             table: TableName { schema: name.clone(), table: format!("{}\"'ü", "t".repeat(50)) },
-            ..dead_letter(32, "k", Cause::Route("long names".to_owned()))
+            ..dead_letter(32, "k", route_error("long names"))
         },
         DeadLetter {
             row: Row { insert: Bytes::from_static(b"\0\xff"), ..Row::default() },
@@ -132,8 +132,9 @@ fn duplicate_row_reuses_its_entry_and_does_not_reopen_an_ended_one() {
     // After a crash the row arrives again, now parked behind its own dead letter. It may even appear twice in one call.
     let again = DeadLetter { cause: Cause::Parked, ..first };
     assert_eq!(fixture.add(&[again.clone(), second.clone(), again.clone()]), [false; 3]);
-    let summary = "SELECT string_agg(concat_ws(' ', id, cause, reason, attempts, last_at > first_at), ', ' ORDER BY id) FROM walpost.dead_letter";
-    assert_eq!(fixture.value(summary), "1 row first 3 t, 2 parked 2 t");
+    let summary = "SELECT string_agg(concat_ws(' ', id, cause, reason, attempts, last_at > first_at), ', ' ORDER BY \
+                   id) FROM walpost.dead_letter";
+    assert_eq!(fixture.value(summary), "1 row [row_unpublishable] first 3 t, 2 parked 2 t");
     fixture.database.psql("UPDATE walpost.dead_letter SET state = 'replay'").unwrap();
     fixture.conclude(1, Conclusion::Sent);
     fixture.conclude(2, Conclusion::Dropped);
@@ -203,7 +204,7 @@ fn marked_returns_the_next_entries_per_key_up_to_an_unmarked_one() {
         fixture.runtime.block_on(fixture.store.marked(3, false)).unwrap().iter().map(|marked| marked.id.0).collect();
     assert_eq!(shared, [1, 4, 6], "the keys share the limit");
     fixture.conclude(1, Conclusion::Sent);
-    fixture.conclude(4, Conclusion::Returned("still too large".to_owned()));
+    fixture.conclude(4, Conclusion::Returned(row_error("still too large")));
     assert_eq!(fixture.next(), [2, 3, 6], "4 failed again and blocks 5");
     assert_eq!(fixture.states(), "1 sent, 2 replay, 3 replay, 4 waiting, 5 replay, 6 replay");
 }
@@ -214,12 +215,12 @@ fn failed_replay_stores_the_new_reason_and_counts_as_failed() {
     two_queues(&mut fixture);
     fixture.dlq(&["replay", "--key", "a", "--yes"]).assert_success();
     fixture.conclude(1, Conclusion::Sent);
-    fixture.conclude(2, Conclusion::Returned("größer als erlaubt".to_owned()));
+    fixture.conclude(2, Conclusion::Returned(row_error("größer als erlaubt")));
     // The response was lost, so the relay repeats the call.
-    fixture.conclude(2, Conclusion::Returned("größer als erlaubt".to_owned()));
+    fixture.conclude(2, Conclusion::Returned(row_error("größer als erlaubt")));
     let second =
         "SELECT concat_ws(' ', state, cause, reason, attempts, ended_at) FROM walpost.dead_letter WHERE id = 2";
-    assert_eq!(fixture.value(second), "waiting row größer als erlaubt 2");
+    assert_eq!(fixture.value(second), "waiting row [row_unpublishable] größer als erlaubt 2");
     assert_eq!(fixture.runtime.block_on(fixture.store.inventory()).unwrap().roots, 3);
     fixture.dlq(&["replay", "--id", "2", "--yes"]).assert_success();
     fixture.conclude(2, Conclusion::Sent);
@@ -242,8 +243,8 @@ fn batch_is_stored_atomically() {
     );
     assert_eq!(fixture.value("SELECT count(*) FROM walpost.dead_letter"), "0");
     fixture.add(&many[..600]);
-    let in_order = "SELECT count(*) || ' ' || bool_and(ordinal = place - 1) FROM (SELECT ordinal, row_number() OVER (ORDER BY id) AS place \
-                    FROM walpost.dead_letter) AS kept";
+    let in_order = "SELECT count(*) || ' ' || bool_and(ordinal = place - 1) FROM (SELECT ordinal, row_number() OVER \
+                    (ORDER BY id) AS place FROM walpost.dead_letter) AS kept";
     assert_eq!(fixture.value(in_order), "600 true");
 }
 
@@ -261,13 +262,17 @@ fn reconnects_after_a_failure_and_commits_synchronously() {
         )
         .unwrap();
     fixture.add(&[dead_letter(0, "a", row_error("first"))]);
-    fixture.database
-        .psql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()")
+    fixture
+        .database
+        .psql(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> \
+               pg_backend_pid()",
+        )
         .unwrap();
     fixture.add(&[dead_letter(1, "a", row_error("second"))]);
     fixture.database.psql("ALTER TABLE walpost.dead_letter RENAME TO away").unwrap();
     let error = fixture.runtime.block_on(fixture.store.write(&[dead_letter(2, "a", row_error("third"))])).unwrap_err();
-    assert!(matches!(error, Error::NoTable) && error.class() == Class::NeedsOperator("run: walpost init"), "{error}");
+    assert!(matches!(error, Error::NoTable) && error.class() == Class::NeedsOperator, "{error}");
     fixture.database.psql("ALTER TABLE walpost.away RENAME TO dead_letter").unwrap();
     fixture.add(&[dead_letter(2, "a", row_error("third"))]);
     assert_eq!(fixture.value("SELECT string_agg(reason, ' ') FROM walpost.dead_letter"), "on on on");
@@ -342,10 +347,12 @@ fn very_large_row_is_stored_once_and_round_trips() {
 
 /// Returns `id state marked_by` for every open entry. A `*` stands for an automatic mark.
 fn open_entries(fixture: &TableFixture) -> String {
-    fixture.value(
-        "SELECT coalesce(string_agg(concat_ws(' ', id, state, marked_by), ', ' ORDER BY id), '') FROM walpost.dead_letter WHERE state IN ('waiting', 'replay', 'drop')",
-    )
-    .replace(wording::DLQ_FOLLOWER, "*")
+    fixture
+        .value(
+            "SELECT coalesce(string_agg(concat_ws(' ', id, state, marked_by), ', ' ORDER BY id), '') FROM \
+                walpost.dead_letter WHERE state IN ('waiting', 'replay', 'drop')",
+        )
+        .replace(wording::DLQ_FOLLOWER, "*")
 }
 
 #[test]
@@ -359,7 +366,7 @@ fn parked_entries_are_marked_once_nothing_blocks_them() {
     assert_eq!(open_entries(&fixture), "2 replay*, 3 replay*, 4 waiting, 5 waiting, 6 waiting, 7 waiting, 8 waiting");
     assert_eq!(fixture.next(), [2, 3]);
     // Entry 2 now fails itself, so it waits for an operator.
-    fixture.conclude(2, Conclusion::Returned("odd".to_owned()));
+    fixture.conclude(2, Conclusion::Returned(row_error("odd")));
     assert_eq!(fixture.next(), [0; 0]);
     assert_eq!(open_entries(&fixture), "2 waiting, 3 replay*, 4 waiting, 5 waiting, 6 waiting, 7 waiting, 8 waiting");
     // The response is lost, so the relay repeats the call.
@@ -389,7 +396,8 @@ fn parked_entries_are_marked_once_nothing_blocks_them() {
         ]
         .concat(),
     );
-    let expected = "4 waiting, 5 waiting, 6 waiting, 8 replay*, 9 replay*, 10 waiting, 11 waiting, 12 waiting, 13 replay*, 14 replay*";
+    let expected = "4 waiting, 5 waiting, 6 waiting, 8 replay*, 9 replay*, 10 waiting, 11 waiting, 12 waiting, 13 \
+                    replay*, 14 replay*";
     assert_eq!(open_entries(&fixture), expected);
     // Duplicates keep their state and position, and an ended entry does not block later ones.
     fixture.add(&[&later[..], &[dead_letter(0, "a", row_error("odd"))]].concat());
@@ -409,7 +417,13 @@ fn parked_entries_are_marked_once_nothing_blocks_them() {
 fn inventory_marks_parked_entries_whose_blocker_was_deleted() {
     let mut fixture = TableFixture::new("healed");
     two_queues(&mut fixture);
-    fixture.database.psql("DELETE FROM walpost.dead_letter WHERE id IN (1, 4); UPDATE walpost.dead_letter SET marked_at = now() WHERE id = 3").unwrap();
+    fixture
+        .database
+        .psql(
+            "DELETE FROM walpost.dead_letter WHERE id IN (1, 4); UPDATE walpost.dead_letter SET marked_at = now() \
+               WHERE id = 3",
+        )
+        .unwrap();
     assert_eq!(fixture.next(), [0; 0]);
     assert_eq!(fixture.runtime.block_on(fixture.store.inventory()).unwrap().entries, 4);
     assert_eq!(open_entries(&fixture), "2 replay*, 3 waiting, 5 replay*, 6 waiting", "entry 3 was unmarked");
@@ -432,12 +446,15 @@ fn long_queue_is_as_fast_as_a_short_one() {
         timings.min().unwrap()
     };
     let short = fastest(&mut fixture, &[]);
-    fixture.database
+    fixture
+        .database
         .psql(
-            "INSERT INTO walpost.dead_letter (relay, system_identifier, timeline, commit_lsn, ordinal, commit_time, outbox_schema, outbox_table, route, \
-             key, queue, state, cause, relation_message, insert_message) SELECT relay, system_identifier, timeline, commit_lsn, n, commit_time, \
-             outbox_schema, outbox_table, route, key, queue, 'replay', 'parked', relation_message, insert_message FROM walpost.dead_letter, \
-             generate_series(10, 50000) AS n WHERE id = 1; UPDATE walpost.dead_letter SET state = 'replay'; ANALYZE walpost.dead_letter",
+            "INSERT INTO walpost.dead_letter (relay, system_identifier, timeline, commit_lsn, ordinal, commit_time, \
+               outbox_schema, outbox_table, route, key, queue, state, cause, relation_message, insert_message) SELECT \
+               relay, system_identifier, timeline, commit_lsn, n, commit_time, outbox_schema, outbox_table, route, \
+               key, queue, 'replay', 'parked', relation_message, insert_message FROM walpost.dead_letter, \
+               generate_series(10, 50000) AS n WHERE id = 1; UPDATE walpost.dead_letter SET state = 'replay'; ANALYZE \
+               walpost.dead_letter",
         )
         .unwrap();
     let long = fastest(&mut fixture, &[1, 2]);
@@ -473,13 +490,13 @@ fn mark_set_during_a_replay_survives_its_failure() {
     // During the replay, an operator drops entry 1, and drops then replays entry 4.
     fixture.dlq(&["drop", "--id", "1,4", "--state", "replay", "--yes"]).assert_success();
     fixture.dlq(&["replay", "--id", "4", "--state", "drop", "--yes"]).assert_success();
-    let returned = || Conclusion::Returned("still too large".to_owned());
+    let returned = || Conclusion::Returned(row_error("still too large"));
     for id in [1, 4, 6] {
         fixture.conclude(id, returned());
     }
     assert_eq!(fixture.states(), "1 drop, 2 replay, 3 replay, 4 replay, 5 replay, 6 waiting");
     let first = "SELECT concat_ws(' ', attempts, reason, ended_at) FROM walpost.dead_letter WHERE id = 1";
-    assert_eq!(fixture.value(first), "2 still too large");
+    assert_eq!(fixture.value(first), "2 [row_unpublishable] still too large");
     assert_eq!(fixture.marked(false)[0].request, Request::Drop);
     // An entry that the broker acknowledged counts as sent, even if a drop was requested in the meantime.
     fixture.dlq(&["drop", "--id", "2", "--state", "replay", "--yes"]).assert_success();
@@ -510,7 +527,8 @@ fn damaged_entry_is_reported_blocks_only_its_key_and_can_be_dropped() {
         fixture.database.psql(&format!("UPDATE walpost.dead_letter SET {change} WHERE id = 1")).unwrap();
         let damage = format!("[dlq_entry_damaged] … {column} … walpost dlq drop --id 1");
         let damage_by_id = |marked: &[Marked]| -> Vec<(i64, Option<bool>)> {
-            let is_damaged = |marked: &Marked| marked.fetched.clone().map(|fetched| fetched.unwrap_err().says(&damage));
+            let is_damaged =
+                |marked: &Marked| marked.fetched.clone().map(|fetched| fetched.unwrap_err().to_string().says(&damage));
             marked.iter().map(|marked| (marked.id.0, is_damaged(marked))).collect()
         };
         let rest = |ids: &[i64]| ids.iter().map(|id| (*id, None)).collect::<Vec<_>>();

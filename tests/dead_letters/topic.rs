@@ -2,8 +2,10 @@
 //! PostgreSQL store.
 
 use std::collections::BTreeSet;
+use walpost_kafka::dlq::dlq_topic_findings;
 
 use serde_json::Value;
+use walpost_core::codes;
 use walpost_core::dlq::{Inventory, Request};
 use walpost_kafka::{DlqCache, DlqError, DlqTopic, Limits, ReadError, Settings};
 use walpost_testkit::checker::Repeats;
@@ -64,19 +66,19 @@ fn dlq_topic_is_created_once_and_checked() {
     let mut store = fixture.store("orders", DAY);
     let missing = fixture.wait(store.inventory()).unwrap_err();
     assert!(matches!(missing, DlqError::Read(ReadError::Missing { .. })), "{missing:?}");
-    let remedy = missing.remedy().unwrap();
+    let remedy = missing.problem().hint.to_string();
     assert!(remedy.contains("walpost init") && remedy.contains("cleanup.policy=compact"), "{remedy}");
-    let findings = fixture.wait(store.check());
-    assert!(findings[0].sentence.says("[topic_missing]"), "{findings:?}");
+    let findings = fixture.wait(dlq_topic_findings(&store));
+    assert!(findings[0].code == codes::TOPIC_MISSING, "{findings:?}");
     assert!(fixture.wait(store.create()).unwrap());
     assert!(!fixture.wait(store.create()).unwrap());
-    let findings = fixture.wait(store.check());
-    assert!(findings.iter().all(|finding| finding.sentence.says("[topic_min_insync_one]")), "{findings:?}");
+    let findings = fixture.wait(dlq_topic_findings(&store));
+    assert!(findings.iter().all(|finding| finding.code == codes::TOPIC_MIN_INSYNC_ONE), "{findings:?}");
     assert_eq!(fixture.wait(store.inventory()).unwrap(), Inventory::default());
     shared_kafka().configure_topic(&fixture.topic, &[("max.message.bytes", "1000")]).unwrap();
-    let findings = fixture.wait(store.check());
+    let findings = fixture.wait(dlq_topic_findings(&store));
     for word in ["cleanup.policy=compact", "max.message.bytes=1048588"] {
-        assert!(findings.iter().any(|finding| finding.remedy.says(word)), "{word} in {findings:?}");
+        assert!(findings.iter().any(|finding| finding.hint.to_string().says(word)), "{word} in {findings:?}");
     }
 }
 
@@ -112,7 +114,7 @@ fn dead_letters_round_trip_and_duplicates_reuse_their_entry() {
     assert_eq!(overtaking.iter().map(|marked| &marked.letter).collect::<Vec<_>>(), [&entries[0], &entries[1]]);
 
     let first = marked[0].id;
-    fixture.wait(store.conclude(&[(first, Conclusion::Returned("larger still".to_owned()))])).unwrap();
+    fixture.wait(store.conclude(&[(first, Conclusion::Returned(row_error("larger still")))])).unwrap();
     assert_eq!(fixture.wait(store.marked(100, false)).unwrap().len(), 2, "the entry parked behind it waits");
     let (listed, shown) = fixture.wait(admin.show(first.0)).unwrap().unwrap();
     assert_eq!(
@@ -153,7 +155,7 @@ fn mark_set_during_a_replay_survives_its_failure_and_an_intervening_read() {
     // Storing a dead letter reads the topic's new records.
     fixture.wait(store.write(&[dead_letter(2, "c", row_error("too large"))])).unwrap();
     let conclusions: Vec<_> =
-        marked.iter().map(|marked| (marked.id, Conclusion::Returned("still".to_owned()))).collect();
+        marked.iter().map(|marked| (marked.id, Conclusion::Returned(row_error("still")))).collect();
     fixture.wait(store.conclude(&conclusions)).unwrap();
     let left = fixture.wait(store.marked(100, false)).unwrap();
     assert_eq!(left.iter().map(|left| (left.id, left.request)).collect::<Vec<_>>(), [(marked[0].id, Request::Drop)]);
@@ -202,7 +204,7 @@ fn inventory_waits_for_an_open_transaction_that_hides_entries() {
     let mut store = fixture.store("orders", DAY).with_timeout(timeout);
     let error = fixture.wait(store.inventory()).unwrap_err();
     assert!(matches!(error, DlqError::Read(ReadError::Hidden { offset: 0, .. })), "{error:?}");
-    assert_eq!(error.remedy(), None, "the error is retried");
+    assert!(!error.needs_operator(), "the error is retried");
     neighbour.commit().unwrap();
     assert_eq!(fixture.wait(fixture.store("orders", DAY).inventory()).unwrap().entries, 1);
 }
@@ -285,7 +287,7 @@ impl BothStores {
             dead_letter(0, "a", row_error("the record is too large")),
             dead_letter(1, "a", Cause::Parked),
             dead_letter(2, "a", Cause::Parked),
-            dead_letter(3, "b", Cause::Route("the topic is missing".to_owned())),
+            dead_letter(3, "b", route_error("the topic is missing")),
             dead_letter(4, "b", Cause::Parked),
             keyless,
         ];
@@ -398,7 +400,7 @@ fn commands_print_the_same_for_topic_and_table() {
         both.compare(arguments);
     }
     both.next();
-    for (id, end) in [(1, Conclusion::Sent), (6, Conclusion::Dropped), (4, Conclusion::Returned("closed".to_owned()))] {
+    for (id, end) in [(1, Conclusion::Sent), (6, Conclusion::Dropped), (4, Conclusion::Returned(row_error("closed")))] {
         both.conclude(id, &end);
     }
     for arguments in [
@@ -436,7 +438,7 @@ fn automatic_marks_are_the_same_for_topic_and_table() {
     }
     assert_eq!(both.next(), [2, 3, 5]);
     // One entry fails again, and an operator unmarks another.
-    both.conclude(2, &Conclusion::Returned("odd".to_owned()));
+    both.conclude(2, &Conclusion::Returned(row_error("odd")));
     both.compare(&["show", "2"]);
     both.compare(&["unmark", "--id", "5", "--yes"]);
     both.compare(&["list", "--key", "b"]);

@@ -236,7 +236,7 @@ fn rejected_dead_letter_fails_the_commit_with_the_cause() {
     sink.write_dead_letter(&dead_letter(0, "a", row_error("too large"))).unwrap();
     let failure = fixture.wait(sink.commit(&fixture.checkpoint(2))).unwrap_err();
     for word in ["[dlq_write_failed]", "max.message.bytes", "walpost check"] {
-        assert!(failure.reason.says(word), "{word} in {failure}");
+        assert!(failure.to_string().says(word), "{word} in {failure}");
     }
     fixture.wait(sink.reset()).unwrap();
     shared_kafka().configure_topic(&fixture.topic("letters"), &[("cleanup.policy", "compact")]).unwrap();

@@ -19,7 +19,8 @@ fn idle_slot_advances_past_other_tables_wal_and_survives_kill() {
     rig.insert("key", 0, 1);
     rig.sql("CREATE TABLE other (filling text)");
     // Random data does not compress.
-    let two_megabytes = "INSERT INTO other SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 65000) AS row GROUP BY row / 60";
+    let two_megabytes = "INSERT INTO other SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 65000) \
+                         AS row GROUP BY row / 60";
     let begin = rig.value("SELECT pg_current_wal_insert_lsn()");
     let written = format!("SELECT pg_current_wal_insert_lsn() - '{begin}' > 64 * 1024 * 1024");
     while rig.value(&written) != "t" {
@@ -161,7 +162,8 @@ fn exits_with_reason_when_slot_is_invalidated() {
     let relay = rig.start_streaming();
     // The topic does not exist, so the row is held and the slot cannot advance.
     rig.sql(
-        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'nowhere', '1', 'Made', '{}', 0)",
+        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), \
+             'nowhere', '1', 'Made', '{}', 0)",
     );
     relay.wait_for_log("nowhere", LIMIT).unwrap();
     invalidate_slot(&rig);
@@ -175,7 +177,10 @@ fn suggested_commands_skip_transaction_of_bad_row() {
     let relay = rig.start();
     rig.insert("key", 0, 3);
     // Three transactions. The first has an invalid topic name, and the others follow it immediately.
-    rig.sql("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'no topic', 'key', 'Made', '{}', 3)");
+    rig.sql(
+        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'no \
+             topic', 'key', 'Made', '{}', 3)",
+    );
     rig.insert("key", 4, 1);
     rig.insert("key", 5, 2);
     let ended = relay.wait(LIMIT).unwrap();

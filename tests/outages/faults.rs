@@ -147,7 +147,8 @@ fn terminated_sessions_are_replaced() {
         running.wait_for_more_rows(100, LIMIT).unwrap();
         // This also terminates the writers' sessions.
         rig.sql(
-            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()",
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> \
+                 pg_backend_pid()",
         );
         running.wait_for_more_rows(50, LIMIT).unwrap();
     }
@@ -281,7 +282,8 @@ fn missing_topic_is_named_and_holds_the_stream_until_created() {
     let relay = rig.start_streaming();
     let rows = |kind: &str, from: i64| {
         rig.sql(&format!(
-            "INSERT INTO outbox SELECT number, '{kind}', 'key', 'text ' || number FROM generate_series({from}, {}) AS number",
+            "INSERT INTO outbox SELECT number, '{kind}', 'key', 'text ' || number FROM generate_series({from}, {}) AS \
+             number",
             from + 9
         ))
     };
@@ -297,7 +299,8 @@ fn missing_topic_is_named_and_holds_the_stream_until_created() {
     assert_eq!(rig.slot(&passed), "f", "undelivered rows must not be confirmed");
     shared_kafka().create_topic(&missing, 1).unwrap();
     let query = format!(
-        "SELECT id::text AS id, '{}' || aggregatetype AS topic, aggregateid AS key, convert_to(payload, 'UTF8') AS value, id AS seq FROM outbox",
+        "SELECT id::text AS id, '{}' || aggregatetype AS topic, aggregateid AS key, convert_to(payload, 'UTF8') AS \
+         value, id AS seq FROM outbox",
         rig.topic("")
     );
     let truth = Truth::read(&rig.database.url(), &query).unwrap();

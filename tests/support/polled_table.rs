@@ -5,7 +5,7 @@ use walpost_core::router::{Mapping, Router};
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::admin::inspect::{OutboxSubject, inspect_table};
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::poll::{Mapping, PolledTable};
+use walpost_postgres::poll::{Options, PolledTable};
 
 use crate::support::polling::Polling;
 use crate::support::rig::LIMIT;
@@ -17,5 +17,5 @@ pub(crate) async fn open_table(rig: &Polling) -> (Session, PolledTable) {
     let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
     let shape = inspect_table(&session, &subject).await.unwrap().found.unwrap();
     let outbox = Outbox { table: name, router: Router::new(Mapping::default()).unwrap() };
-    (session, PolledTable::new(outbox, Mapping::default(), shape, None))
+    (session, PolledTable::new(outbox, Options::default(), shape, None))
 }

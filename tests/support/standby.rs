@@ -42,7 +42,8 @@ pub(crate) fn lose_primary(
 #[track_caller]
 pub(crate) fn assert_complete_on(rig: &Rig, relay: Relay, standby: &Postgres) {
     let name = rig.database.name().to_owned();
-    let insert = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', 'after', 'Changed', jsonb_build_object('seq', seq), seq FROM generate_series(0, 9) AS seq";
+    let insert = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), \
+                  'order', 'after', 'Changed', jsonb_build_object('seq', seq), seq FROM generate_series(0, 9) AS seq";
     standby.psql(&name, insert).unwrap();
     let mut truth = Truth::new();
     truth.extend(&standby.url(&name), &rig.outboxes[0].truth()).unwrap();

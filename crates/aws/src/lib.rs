@@ -23,7 +23,8 @@ pub const SQS: Kind = Kind {
         derive: |_, _| None,
         only: &[],
         differences: "walpost makes each key a message group, so events of different keys are no longer in order. It \
-                      adds attributes and a deduplication ID, and encodes a binary payload. See `walpost man --read aws`.",
+                      adds attributes and a deduplication ID, and encodes a binary payload. See `walpost man --read \
+                      aws`.",
     },
     #[cfg(feature = "transport")]
     build: Some(transport::build_sqs),

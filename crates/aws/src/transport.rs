@@ -17,8 +17,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use batches::Batches;
 use entry::Entry;
 use options::{Options, Service};
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::util::options::OptionError;
 use walpost_http::{Client, Uri};
 use walpost_sink::{
@@ -158,11 +159,9 @@ impl Connection for Aws {
             for target in targets {
                 findings.extend(match self.api.check(target.clone()).await {
                     Err(SendError { kind: ErrorKind::RouteClosed, message }) => {
-                        let remedy = format!(
-                            "correct its name and region, or run: {}",
-                            options.create_command(&target, &self.endpoint)
-                        );
-                        Some(closed_route("sink", &message.what, &remedy))
+                        let create = options.create_command(&target, &self.endpoint);
+                        let remedy = Hint::new("correct its name and region, or run: ").shell(create);
+                        Some(closed_route("sink", &message.message_with_cause(), remedy))
                     }
                     outcome => outcome?,
                 });

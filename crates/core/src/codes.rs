@@ -1,9 +1,11 @@
 //! The table of all error and log codes. It yields the constants, `docs/codes.md` and the advice on the status page.
+//!
+//! A printed problem starts with its code in brackets. The wording after the code may change in any release; the code
+//! may not.
 
 use std::fmt;
 
-use crate::diagnostics::code;
-use crate::diagnostics::finding::Severity;
+use crate::diagnostics::severity::Severity;
 
 /// Defines a section of the table, and a constant for each of its codes.
 macro_rules! section {
@@ -116,12 +118,6 @@ impl Code {
     pub fn is_lasting(self) -> bool {
         self.entry().nature == Some(Nature::Lasting)
     }
-
-    /// Returns whether a message has this code. A stored reason or a released error has it only in its text.
-    #[must_use]
-    pub fn is_code_of(self, message: &str) -> bool {
-        code::split(message).0 == Some(self.0)
-    }
 }
 
 /// Writes the name in brackets, as it starts a message.
@@ -205,20 +201,4 @@ pub fn entries() -> impl Iterator<Item = &'static Entry> {
 #[must_use]
 pub fn find(name: &str) -> Option<&'static Entry> {
     entries().find(|entry| entry.code.0 == name)
-}
-
-/// Returns the rows of the codes in a message, outermost first.
-pub fn in_message(message: &str) -> impl Iterator<Item = &'static Entry> {
-    message.match_indices('[').filter_map(|(at, _)| find(code::split(&message[at..]).0?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn finds_only_known_codes_in_a_message() {
-        let found = in_message("[rows_held] in [sink.kafka]: [topic_missing] no topic [private_name] exists [");
-        assert_eq!(found.map(|entry| entry.code).collect::<Vec<_>>(), [ROWS_HELD, TOPIC_MISSING]);
-    }
 }

@@ -1,8 +1,7 @@
-//! Errors, findings and their stable codes.
+//! The errors of rows and deliveries, and how serious a finding is.
 
-pub mod code;
 pub mod failure;
-pub mod finding;
 pub mod label;
 pub mod route_error;
 pub mod row_error;
+pub mod severity;

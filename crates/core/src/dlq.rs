@@ -20,6 +20,7 @@ pub(crate) mod reference;
 mod wal_row;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 pub use matching::DeadLetteredRows;
@@ -27,7 +28,11 @@ pub use reference::{Keep, Reference};
 pub(crate) use wal_row::KeyTexts;
 pub use wal_row::{RowLayout, WalRow};
 
+use self::admin::CauseKind;
+use self::deferral::Deferred;
+use crate::codes;
 use crate::position::{Identity, Place};
+use crate::problem::Problem;
 use crate::record::Record;
 use crate::table::TableName;
 use crate::time::Timestamp;
@@ -116,10 +121,12 @@ pub struct ParkingKey {
 /// The reason why a row was dead-lettered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
-    /// The row cannot be published, for the given reason. This is a root cause.
-    Row(String),
-    /// The row's route is closed, for the given reason. This is a root cause, unless the row is deferred.
-    Route(String),
+    /// The row cannot be published. This is a root cause.
+    Row(Arc<Problem>),
+    /// The row's route is closed, and the row needs an operator. This is a root cause.
+    Route(Arc<Problem>),
+    /// The row waits for its route to open, and then leaves by itself.
+    Deferred(Arc<Deferred>),
     /// The row is parked behind an open dead letter with the same key. It is replayed automatically once no earlier
     /// dead letter blocks it.
     Parked,
@@ -129,14 +136,50 @@ impl Cause {
     /// Returns whether the row itself failed. Only such dead letters count toward [`Policy::flood_limit`].
     #[must_use]
     pub fn is_root(&self) -> bool {
-        match self {
-            Self::Row(_) | Self::Route(_) => !self.is_deferred(),
-            Self::Parked => false,
-        }
+        matches!(self, Self::Row(_) | Self::Route(_))
     }
 
     pub(crate) fn is_deferred(&self) -> bool {
-        matches!(self, Self::Route(reason) if deferral::is_deferred(reason))
+        matches!(self, Self::Deferred(_))
+    }
+
+    /// Returns the problem, unless the row is only parked.
+    #[must_use]
+    pub fn problem(&self) -> Option<Problem> {
+        match self {
+            Self::Row(problem) | Self::Route(problem) => Some(Problem::clone(problem)),
+            Self::Deferred(deferred) => Some(deferred.problem()),
+            Self::Parked => None,
+        }
+    }
+
+    /// Returns the kind under which it is stored.
+    #[must_use]
+    pub fn kind(&self) -> CauseKind {
+        match self {
+            Self::Row(_) => CauseKind::Row,
+            Self::Route(_) | Self::Deferred(_) => CauseKind::Route,
+            Self::Parked => CauseKind::Parked,
+        }
+    }
+
+    /// Returns the reason to store.
+    #[must_use]
+    pub fn stored_reason(&self) -> Option<String> {
+        self.problem().map(|problem| problem.to_stored())
+    }
+
+    /// Reads a stored kind and reason.
+    #[must_use]
+    pub fn from_stored(kind: CauseKind, reason: &str) -> Self {
+        match kind {
+            CauseKind::Row => Self::Row(Problem::from_stored(codes::ROW_UNPUBLISHABLE, reason).into()),
+            CauseKind::Route => match Deferred::from_stored(reason) {
+                Some(deferred) => Self::Deferred(deferred.into()),
+                None => Self::Route(Problem::from_stored(codes::DESTINATION_ROUTE_CLOSED, reason).into()),
+            },
+            CauseKind::Parked => Self::Parked,
+        }
     }
 }
 
@@ -222,7 +265,7 @@ pub struct Marked {
     pub letter: DeadLetter,
     /// `Ok` holds the `Insert` message of the table's current row, which the store fetches to replay a reference. `Err`
     /// holds the reason why the dead letter cannot be replayed, if the store knows one.
-    pub fetched: Option<Result<Bytes, String>>,
+    pub fetched: Option<Result<Bytes, Problem>>,
 }
 
 impl Marked {
@@ -230,10 +273,11 @@ impl Marked {
     ///
     /// # Errors
     /// Returns the reason why the dead letter cannot be replayed.
-    pub(crate) fn with_full_row(mut self) -> Result<Self, String> {
+    pub(crate) fn with_full_row(mut self) -> Result<Self, Problem> {
         let fetched = self.fetched.take().transpose()?;
         if self.letter.row.reference.is_some() {
-            self.letter = self.letter.with_row(fetched.ok_or("the DLQ store did not fetch the referenced row")?);
+            let unfetched = || Problem::new(codes::UNEXPECTED, "the DLQ store did not fetch the referenced row");
+            self.letter = self.letter.with_row(fetched.ok_or_else(unfetched)?);
         } else if let Some(current) = fetched.filter(|current| *current != self.letter.row.insert) {
             // The stored record was made from the old row.
             self.letter.row.insert = current;
@@ -250,9 +294,9 @@ pub enum Conclusion {
     Sent,
     /// The dead letter was dropped.
     Dropped,
-    /// The replay failed for the given reason. The dead letter stays open and loses its mark. If it was parked, it
-    /// becomes a root.
-    Returned(String),
+    /// The replay failed. The dead letter stays open and loses its mark. If it was parked, it becomes a root, unless
+    /// it is now deferred.
+    Returned(Cause),
 }
 
 impl Conclusion {

@@ -38,6 +38,7 @@ use crate::diagnostics::label::EventLabel;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{OnBadRow, OnClosedRoute};
 use crate::port::Window;
+use crate::problem::Problem;
 use crate::record::Record;
 
 /// The number of buckets. The table's indexes depend on it, so it cannot change.
@@ -231,7 +232,7 @@ pub struct Failed {
     /// The number of its failed attempts, including this one. Writing it twice therefore does no harm.
     pub attempts: u32,
     /// The error message.
-    pub reason: String,
+    pub problem: Problem,
     /// The delay before the next attempt, or `None` if the row is dead.
     pub retry_after: Option<Duration>,
     /// The values that identify its event.

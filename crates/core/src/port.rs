@@ -19,6 +19,7 @@ use std::future::Future;
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey};
 use crate::position::{Checkpoint, Epoch};
+use crate::problem::Problem;
 use crate::protocol::frame::{Frame, StatusUpdate};
 use crate::record::Record;
 use crate::table::description::Description;
@@ -140,7 +141,8 @@ pub trait Sink {
     ///
     /// A sink may hold accepted records back until the caller waits here.
     ///
-    /// May return without a report, to make the caller check [`verdict`](Self::fatal_error) and [`window`](Self::window).
+    /// May return without a report, to make the caller check [`fatal_error`](Self::fatal_error) and
+    /// [`window`](Self::window).
     fn next_deliveries(&mut self, into: &mut Vec<Delivery>) -> impl Future<Output = ()>;
 
     /// Returns how many pending records the sink needs to run at full speed. The caller reads no further ahead than
@@ -170,7 +172,7 @@ pub trait Sink {
     ///
     /// A sink may find out by probing the broker periodically while the caller awaits
     /// [`next_deliveries`](Self::next_deliveries).
-    fn outage(&self) -> Option<&str> {
+    fn outage(&self) -> Option<&Problem> {
         None
     }
 
@@ -222,10 +224,10 @@ pub trait TransactionalSink: Sink {
     fn write_dead_letter(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal>;
 
     /// Adds the outcome of a replay or drop to the open transaction, under the same rules as
-    /// [`set_aside`](Self::write_dead_letter).
+    /// [`write_dead_letter`](Self::write_dead_letter).
     ///
     /// # Errors
-    /// The same as for [`set_aside`](Self::write_dead_letter).
+    /// The same as for [`write_dead_letter`](Self::write_dead_letter).
     fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal>;
 }
 
@@ -238,7 +240,7 @@ pub trait TransactionalSink: Sink {
 /// the slot for fencing, and its position can move back if the server crashes.
 pub trait Checkpoints {
     /// The error of a failed operation.
-    type Error: std::error::Error + Send + Sync + 'static;
+    type Error: std::error::Error + Into<Problem> + Send + Sync + 'static;
 
     /// Returns the relay's checkpoint, or `None` if it has none.
     ///
@@ -278,7 +280,7 @@ pub trait Checkpoints {
 /// [root](crate::dlq::Cause::is_root): it needs an operator, and later dead letters of its key wait for it.
 pub trait DeadLetters {
     /// The error of a failed operation.
-    type Error: std::error::Error + Send + Sync + 'static;
+    type Error: std::error::Error + Into<Problem> + Send + Sync + 'static;
 
     /// Returns the totals of the open dead letters and the keys that they park. The result must reflect all earlier
     /// writes through this store.
@@ -332,7 +334,7 @@ pub trait DeadLetters {
 /// Reads table details that pgoutput does not send from the system catalogs.
 pub trait Describe {
     /// The error of a failed query.
-    type Error: std::error::Error + Send + Sync + 'static;
+    type Error: std::error::Error + Into<Problem> + Send + Sync + 'static;
 
     /// Returns the current description of the relation with this OID, or an empty one if it no longer exists.
     ///

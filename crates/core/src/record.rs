@@ -17,7 +17,7 @@ pub struct Header {
 }
 
 /// The headers of a record, in order. Up to four are stored without allocating.
-pub type Headers = SmallVec<[Header; 4]>;
+pub type Headers = SmallVec<Header, 4>;
 
 /// One message for the broker.
 ///

@@ -54,10 +54,12 @@ pub use self::placement::{Placement, Target};
 use self::time_zone::TimeZone;
 use self::topic::{Routes, uses_schema};
 use self::transform::Transform;
+use crate::codes;
 use crate::connect::Value;
 use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{RowLayout, reference};
+use crate::problem::Problem;
 use crate::protocol::pgoutput::{Cell, Message, Relation};
 use crate::record::{Header, Headers, Record};
 use crate::router::event::Event;
@@ -293,8 +295,9 @@ impl Router {
         if event.cells.len() != binding.width {
             let cells = event.cells.len();
             let Binding { width, table, .. } = binding;
-            return Err(RowError::new(format!(
-                "[row_width_mismatch] the row has {cells} values, but {table} has {width} columns"
+            return Err(RowError::new(Problem::new(
+                codes::ROW_WIDTH_MISMATCH,
+                format!("the row has {cells} values, but {table} has {width} columns"),
             ))
             .into());
         }
@@ -323,8 +326,8 @@ impl Router {
             Route::Column(column, routes) => {
                 let route = column
                     .route(event)?
-                    .ok_or_else(|| column.error("[route_null] is NULL, so the row has no topic"))?;
-                (route, routes.topic(route, topics).map_err(|reason| column.error(&reason))?)
+                    .ok_or_else(|| column.error(codes::ROUTE_NULL, "is NULL, so the row has no topic"))?;
+                (route, routes.topic(route, topics).map_err(|problem| column.subject_of(problem))?)
             }
             Route::Fixed(topic) => (topic.as_bytes(), Arc::clone(topic)),
         };

@@ -7,7 +7,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::de::IgnoredAny;
+use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::problem::Problem;
 use walpost_core::record::{Header, Record};
 use walpost_core::router::transform::Attributes;
 use walpost_core::time::Timestamp;
@@ -124,10 +126,9 @@ fn write_extensions(json: &mut Vec<u8>, headers: &[Header]) -> Result<(), RowErr
         }
         // A consumer would expect JSON in the plaintext.
         if value.starts_with(cipher::PREFIX.as_bytes()) {
-            return Err(RowError::new(format!(
-                "[redaction_failed] a structured CloudEvent cannot hold the encrypted attribute {name:?}; use another \
-                 action for its header, or binary mode"
-            )));
+            let what = format!("a structured CloudEvent cannot hold the encrypted attribute {name:?}");
+            let hint = "use another action for its header, or binary mode";
+            return Err(RowError::new(Problem::new(codes::REDACTION_FAILED, what).hint(hint)));
         }
         attributes.insert(name, String::from_utf8_lossy(value));
     }
@@ -153,9 +154,8 @@ fn write_data(json: &mut Vec<u8>, declared: Option<&str>, data: &[u8]) {
 
 fn required<'a>(value: Option<&'a [u8]>, name: &str) -> Result<&'a str, RowError> {
     value.and_then(|value| std::str::from_utf8(value).ok()).filter(|text| !text.is_empty()).ok_or_else(|| {
-        RowError::new(format!(
-            "[event_attribute_missing] the event's {name} is NULL or empty, but a CloudEvent needs one; correct the row"
-        ))
+        let what = format!("the event's {name} is NULL or empty, but a CloudEvent needs one");
+        RowError::new(Problem::new(codes::EVENT_ATTRIBUTE_MISSING, what).hint("correct the row"))
     })
 }
 

@@ -10,10 +10,13 @@ mod tests;
 mod typos;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 use serde_json::Value;
+use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::problem::Problem;
 
 use crate::json;
 use crate::json_schema::{Documents, JsonSchema};
@@ -29,13 +32,13 @@ pub type Files = BTreeMap<String, Vec<u8>>;
 pub struct FileProblem {
     /// The file's path within the directory.
     pub file: String,
-    /// The message, which starts with a code.
-    pub message: String,
+    /// What is wrong with it.
+    pub problem: Problem,
 }
 
 impl FileProblem {
-    fn new(file: &str, message: String) -> Self {
-        Self { file: file.to_owned(), message }
+    fn new(file: &str, problem: Problem) -> Self {
+        Self { file: file.to_owned(), problem }
     }
 }
 
@@ -67,7 +70,8 @@ impl Contracts {
             match serde_json::from_slice::<Value>(content) {
                 Ok(document) => drop(documents.insert(file.clone(), document)),
                 Err(error) => {
-                    problems.push(FileProblem::new(file, format!("[contract_invalid] invalid JSON: {error}")))
+                    let problem = Problem::new(codes::CONTRACT_INVALID, "invalid JSON").cause(error);
+                    problems.push(FileProblem::new(file, problem));
                 }
             }
         }
@@ -80,15 +84,13 @@ impl Contracts {
                     let versions = contracts.schemas.entry(event_type.to_owned()).or_default();
                     versions.insert(version, Schema { file: file.clone(), compiled });
                 }
-                Err(error) => {
-                    problems.push(FileProblem::new(file, format!("[contract_invalid] invalid schema: {error}")))
-                }
+                Err(error) => problems.push(FileProblem::new(file, invalid_schema(error))),
             }
         }
         if problems.is_empty() && contracts.schemas.is_empty() {
-            let message = "[contract_invalid] the directory has no schema; name each one after its event type and \
-                           version, as in OrderCreated.v1.json";
-            problems.push(FileProblem::new("", message.to_owned()));
+            let problem = Problem::new(codes::CONTRACT_INVALID, "the directory has no schema")
+                .hint("name each one after its event type and version, as in OrderCreated.v1.json");
+            problems.push(FileProblem::new("", problem));
         }
         if problems.is_empty() { Ok(contracts) } else { Err(problems) }
     }
@@ -111,10 +113,9 @@ impl Contracts {
             false => json::step_to(name),
         };
         let Some(violation) = schema.compiled.violation(&json::parsed(payload)?, step_to) else { return Ok(()) };
-        Err(RowError::new(format!(
-            "[contract_violated] the payload violates {}: {violation}; correct it or the schema",
-            schema.file
-        )))
+        let what = format!("the payload violates {}", schema.file);
+        let problem = Problem::new(codes::CONTRACT_VIOLATED, what).cause(violation).hint("correct it or the schema");
+        Err(RowError::new(problem))
     }
 }
 
@@ -164,23 +165,28 @@ impl Validation {
         if let Some(schema) = name.zip(number).and_then(|(name, number)| self.contracts.schema(name, number)) {
             return self.contracts.validate(schema, payload, is_private);
         }
-        let problem = match (event_type, number) {
+        let (reason, hint) = match (event_type, number) {
             _ if self.allows_missing_schema => return Ok(()),
-            (None, _) => "its type is NULL; correct the row".to_owned(),
-            (_, None) => format!("its column {:?} is not a version number; correct the row", self.version_column),
-            (Some(name), Some(number)) => format!(
-                "the contract directory has no file {}; add it and restart the relay",
-                json::quoted(&[name, format!(".v{number}.json").as_bytes()].concat())
-            ),
+            (None, _) => ("its type is NULL".to_owned(), "correct the row"),
+            (_, None) => (format!("its column {:?} is not a version number", self.version_column), "correct the row"),
+            (Some(name), Some(number)) => {
+                let file = json::quoted(&[name, format!(".v{number}.json").as_bytes()].concat());
+                (format!("the contract directory has no file {file}"), "add it and restart the relay")
+            }
         };
-        Err(RowError::new(format!("[contract_missing] the event has no schema, because {problem}")))
+        let what = format!("the event has no schema, because {reason}");
+        Err(RowError::new(Problem::new(codes::CONTRACT_MISSING, what).hint(hint)))
     }
+}
+
+fn invalid_schema(cause: impl fmt::Display) -> Problem {
+    Problem::new(codes::CONTRACT_INVALID, "invalid schema").cause(cause)
 }
 
 /// Splits `OrderCreated.v2.json` into the event type and the version. Files in subdirectories are not event schemas.
 fn name_of_schema(file: &str) -> Option<(&str, u32)> {
     let (event_type, version) = file.strip_suffix(".json")?.rsplit_once(".v")?;
-    Some((event_type, version_number(version)?)).filter(|_| !file.contains('/'))
+    (!file.contains('/')).then_some((event_type, version_number(version)?))
 }
 
 /// Parses a number without a sign or leading zeros, so that a version has only one file name.

@@ -6,7 +6,9 @@ use std::fmt;
 use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
+use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::problem::Problem;
 
 /// Bounds the memory for one payload, whose parsed form can be 16 times larger.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 8 << 20;
@@ -22,9 +24,9 @@ const MAX_NAME_LENGTH: usize = 64;
 
 /// Returns the payload as text if it is within the limits.
 pub(crate) fn text(payload: &[u8]) -> Result<&str, RowError> {
-    let too_large = |problem: String| {
-        let reason = format!("[payload_too_large] the payload {problem}; correct the row, or drop the event");
-        Err(RowError::new(reason))
+    let too_large = |excess: String| {
+        let problem = Problem::new(codes::PAYLOAD_TOO_LARGE, format!("the payload {excess}"));
+        Err(RowError::new(problem.hint("correct the row, or drop the event")))
     };
     if payload.len() > MAX_PAYLOAD_BYTES {
         return too_large(format!("has {} bytes, but the limit is {} MiB", payload.len(), MAX_PAYLOAD_BYTES >> 20));
@@ -32,8 +34,9 @@ pub(crate) fn text(payload: &[u8]) -> Result<&str, RowError> {
     if let Some(problem) = excess_structure(payload) {
         return too_large(problem);
     }
-    std::str::from_utf8(payload)
-        .map_err(|_| RowError::new("[payload_not_json] the payload is not UTF-8 text; correct the row"))
+    std::str::from_utf8(payload).map_err(|_| {
+        RowError::new(Problem::new(codes::PAYLOAD_NOT_JSON, "the payload is not UTF-8 text").hint("correct the row"))
+    })
 }
 
 fn excess_structure(payload: &[u8]) -> Option<String> {
@@ -69,9 +72,9 @@ pub(crate) fn parsed(payload: &[u8]) -> Result<Value, RowError> {
 }
 
 fn not_json(error: &serde_json::Error) -> RowError {
+    let problem = Problem::new(codes::PAYLOAD_NOT_JSON, "cannot read the payload as JSON").hint("correct the row");
     // Only the messages of other categories can quote the input.
-    let detail = if error.is_syntax() || error.is_eof() { format!(": {error}") } else { String::new() };
-    RowError::new(format!("[payload_not_json] cannot read the payload as JSON{detail}; correct the row"))
+    RowError::new(if error.is_syntax() || error.is_eof() { problem.cause(error) } else { problem })
 }
 
 /// The type of a JSON value.
@@ -174,7 +177,7 @@ mod tests {
     use super::*;
 
     fn code(payload: &str) -> Option<String> {
-        raw(payload.as_bytes()).err().map(|error| error.reason.split(' ').next().unwrap().to_owned())
+        raw(payload.as_bytes()).err().map(|error| error.to_string().split(' ').next().unwrap().to_owned())
     }
 
     #[test]
@@ -196,7 +199,7 @@ mod tests {
     #[test]
     fn syntax_errors_do_not_quote_the_payload() {
         for payload in ["secret", r#"{"a": secret}"#, r#"{"secret""#, r#"{"$serde_json::private::RawValue": 7654}"#] {
-            let reason = parsed(payload.as_bytes()).unwrap_err().reason;
+            let reason = parsed(payload.as_bytes()).unwrap_err().to_string();
             assert!(reason.starts_with("[payload_not_json]"), "{reason}");
             assert!(!reason.contains("secret") && !reason.contains("7654"), "{reason}");
         }

@@ -1,5 +1,7 @@
 //! Runs the steps of one outbox around its router.
 
+use std::sync::Arc;
+
 use walpost_core::codes;
 use walpost_core::diagnostics::route_error::RouteError;
 use walpost_core::diagnostics::row_error::RowError;
@@ -62,9 +64,10 @@ impl<S> Pipeline<S> {
     fn with_redaction_hint(&self, mut failure: RouteError) -> RouteError {
         if let RouteError::Rejected(error) = &mut failure
             && self.redactor.is_some()
-            && codes::SCHEMA_MISMATCH.is_code_of(&error.reason)
+            && error.problem.code == codes::SCHEMA_MISMATCH
         {
-            error.reason += ". A redacted value is a string, or is missing";
+            let problem = Arc::make_mut(&mut error.problem);
+            problem.hint = problem.hint.clone().text(". A redacted value is a string, or is missing");
         }
         failure
     }

@@ -12,8 +12,10 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
+use walpost_core::codes;
 use walpost_core::diagnostics::route_error::RouteError;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::problem::Problem;
 use walpost_core::time::Timestamp;
 
 use crate::cloudevents::BINARY;
@@ -211,14 +213,13 @@ impl Mismatch {
 
 impl From<Mismatch> for RowError {
     fn from(Mismatch { steps, problem, is_ambiguous }: Mismatch) -> Self {
-        let problem = format!("${} {problem}", steps.into_iter().rev().collect::<String>());
+        let what = format!("${} {problem}", steps.into_iter().rev().collect::<String>());
         if !is_ambiguous {
-            return mismatch(&problem);
+            return mismatch(&what);
         }
-        Self::new(format!(
-            "[schema_ambiguous] {problem}; make the event's type or record_name exactly one of these names, or wrap an \
-             Avro value as {{\"NAME\": …}}"
-        ))
+        let hint = "make the event's type or record_name exactly one of these names, or wrap an Avro value as \
+                    {\"NAME\": …}";
+        Self::new(Problem::new(codes::SCHEMA_AMBIGUOUS, what).hint(hint))
     }
 }
 
@@ -236,8 +237,8 @@ fn resembles(record_name: &str, full_name: &str) -> bool {
     endings.any(|ending| ending.contains(['.', '_', '-']) && is_same_word(ending, name))
 }
 
-fn mismatch(problem: &str) -> RowError {
-    RowError::new(format!("[schema_mismatch] {problem}; correct the row, or register a schema that fits it"))
+fn mismatch(what: &str) -> RowError {
+    RowError::new(Problem::new(codes::SCHEMA_MISMATCH, what).hint("correct the row, or register a schema that fits it"))
 }
 
 /// Appends a number in the zigzag encoding of Avro, which Confluent also uses for Protobuf's message indexes.

@@ -127,7 +127,8 @@ impl CredentialsFile {
             // For a key, Google's library signs a JWT itself (AIP-4111), and never asks for an OAuth token.
             Kind::ServiceAccountKey => Err(LoginError::refused(
                 format!("{name} are a service account's key, which gives no OAuth token for {service_name}"),
-                "use the metadata server, or let the key impersonate a service account; see `walpost man --read google`",
+                "use the metadata server, or let the key impersonate a service account; see `walpost man --read \
+                 google`",
             )),
             Kind::User if service == Service::CloudSql => Ok(()),
             Kind::User | Kind::Federation | Kind::FederatedUser | Kind::Impersonation => Err(LoginError::refused(

@@ -35,6 +35,6 @@ impl std::error::Error for LoginError {}
 
 impl From<LoginError> for TokenError {
     fn from(error: LoginError) -> Self {
-        if error.is_temporary { Self::Unavailable(error.to_string()) } else { Self::Refused(error.to_string()) }
+        Self { is_refused: !error.is_temporary, cause: error.what, hint: error.remedy.to_owned() }
     }
 }

@@ -8,13 +8,11 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 pub use endpoint::{Endpoint, KeyNames};
 use serde_json::Value;
+use walpost_core::problem::Problem;
 use walpost_core::util::text_file;
 
 /// The time limit for getting one token. Commands wait ten seconds for a broker, and should show this error instead.
 pub const FETCH_LIMIT: Duration = Duration::from_secs(8);
-
-/// How the message of [`TokenError::Unavailable`] starts.
-pub const TEMPORARY: &str = "no OAuth token is available";
 
 /// The most bytes that a token source may return.
 const MAX_BYTES: usize = 64 * 1024;
@@ -25,30 +23,55 @@ const LONGEST_LIFETIME: Duration = Duration::from_hours(24);
 
 /// Why there is no token. The message ends with a remedy. It never contains a token or the client secret, but it
 /// may quote a command's standard error.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum TokenError {
-    /// An outage, which a retry may outlast.
-    #[error("{TEMPORARY}: {0}")]
-    Unavailable(String),
-    /// A wrong setting or credential. At startup it ends the relay, as a wrong password does.
-    #[error("cannot get an OAuth token: {0}")]
-    Refused(String),
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenError {
+    /// Whether a setting or a credential is wrong. At startup that ends the relay, as a wrong password does. Otherwise
+    /// it is an outage, which a retry may outlast.
+    pub is_refused: bool,
+    /// What happened.
+    pub cause: String,
+    /// The next step. It may be empty.
+    pub hint: String,
 }
 
 impl TokenError {
+    /// Creates the error for a wrong setting or credential.
+    pub fn refused(cause: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self { is_refused: true, cause: cause.into(), hint: hint.into() }
+    }
+
+    /// Creates the error for an outage.
+    pub fn unavailable(cause: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self { is_refused: false, cause: cause.into(), hint: hint.into() }
+    }
+
     /// Creates the error for a source that has exceeded [`FETCH_LIMIT`].
     #[must_use]
     pub fn timed_out(source: &str) -> Self {
-        Self::Unavailable(format!("{source} did not answer within {FETCH_LIMIT:?}; check that it works"))
+        Self::unavailable(format!("{source} did not answer within {FETCH_LIMIT:?}"), "check that it works")
     }
 
-    /// Returns the cause and the remedy.
+    /// Returns what failed.
     #[must_use]
-    pub fn message(&self) -> &str {
-        let (Self::Unavailable(message) | Self::Refused(message)) = self;
-        message
+    pub fn summary(&self) -> &'static str {
+        if self.is_refused { "cannot get an OAuth token" } else { "no OAuth token is available" }
+    }
+
+    /// Gives a problem this error as its cause, and its next step.
+    #[must_use]
+    pub fn explain(&self, problem: Problem) -> Problem {
+        problem.cause(format!("{}: {}", self.summary(), self.cause)).hint(&self.hint)
     }
 }
+
+impl std::fmt::Display for TokenError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.summary(), self.cause)?;
+        if self.hint.is_empty() { Ok(()) } else { write!(f, "; {}", self.hint) }
+    }
+}
+
+impl std::error::Error for TokenError {}
 
 /// A bearer token. It has no `Debug`, so that it cannot be logged.
 #[allow(missing_debug_implementations, reason = "it is a secret")]
@@ -106,10 +129,12 @@ impl Token {
 /// # Errors
 /// The command fails, or prints no token.
 pub async fn from_command(name: &str, command: &str) -> Result<Token, TokenError> {
-    let describe = |what: String| format!("{name} {what}; test the command in a shell");
+    let hint = "test the command in a shell";
     // A secrets agent may not be up yet when the machine boots.
-    let output = walpost_shell::read_secret(command).await.map_err(|what| TokenError::Unavailable(describe(what)))?;
-    Token::parse(&output).map_err(|what| TokenError::Refused(describe(format!("printed {what}"))))
+    let output = walpost_shell::read_secret(command)
+        .await
+        .map_err(|what| TokenError::unavailable(format!("{name} {what}"), hint))?;
+    Token::parse(&output).map_err(|what| TokenError::refused(format!("{name} printed {what}"), hint))
 }
 
 /// Reads a number of seconds. Microsoft Entra ID's first API sends them as a string.
@@ -168,7 +193,7 @@ mod tests {
         {
             let error = from_command("c", command).await.err().unwrap();
             assert!(!error.to_string().contains("hunter2"), "{command}: {error}");
-            assert_eq!(matches!(error, TokenError::Refused(_)), is_final, "{command}");
+            assert_eq!(error.is_refused, is_final, "{command}");
         }
     }
 }

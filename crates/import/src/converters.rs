@@ -125,8 +125,9 @@ fn block_converter(key: &str, origin: &str, choice: &ConverterChoice, error: &Op
     let names: Vec<String> = choice.options.iter().map(|(option, _)| format!("{key}.{option}")).collect();
     let also_omitted =
         if !is_class || names.is_empty() { String::new() } else { format!(" Also omitted: {}.", names.join(", ")) };
-    let period = if error.reason.ends_with(['.', '?']) { "" } else { "." };
-    let why = format!("{}{period}{also_omitted}", error.reason);
+    let reason = error.reason.to_string();
+    let period = if reason.ends_with(['.', '?']) { "" } else { "." };
+    let why = format!("{reason}{period}{also_omitted}");
     if is_class {
         let option = format!("{key}{origin}");
         section.undecided((&option, &choice.class), key, &literal(&choice.class), &why);
@@ -212,7 +213,7 @@ fn pair(name: &str, value: &str, section: &mut Section, draft: &mut Draft) {
     match Options::from_pairs([(name, value)]) {
         Ok(_) => section.pair(name, &translated),
         Err(errors) => {
-            let reasons: Vec<_> = errors.iter().map(|error| error.reason.as_str()).collect();
+            let reasons: Vec<_> = errors.iter().map(|error| error.reason.to_string()).collect();
             section.undecided((name, value), name, &translated, &format!("{}.", reasons.join("; ")));
         }
     }

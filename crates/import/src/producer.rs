@@ -116,7 +116,7 @@ pub(crate) fn validate(name: &str, value: &str) -> Result<(), String> {
     let limits = Limits { records: 1000, bytes: 1 << 24 };
     match Settings::from_properties(properties, limits) {
         Ok(_) => Ok(()),
-        Err(errors) => Err(errors.into_iter().map(|error| error.reason).collect::<Vec<_>>().join("; ")),
+        Err(errors) => Err(errors.iter().map(|error| error.reason.to_string()).collect::<Vec<_>>().join("; ")),
     }
 }
 

@@ -247,7 +247,7 @@ fn import_option(name: &str, (option, value): (&str, &str), section: &mut Sectio
     match Mapping::from_pairs([(name, value)]) {
         Ok(_) => section.pair(name, value),
         Err(errors) => {
-            let reasons: Vec<_> = errors.iter().map(|error| error.reason.as_str()).collect();
+            let reasons: Vec<_> = errors.iter().map(|error| error.reason.to_string()).collect();
             section.undecided((option, value), name, value, &format!("{}.", reasons.join("; ")));
         }
     }

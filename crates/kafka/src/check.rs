@@ -15,14 +15,15 @@ use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
 use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
-use walpost_core::problem::finding::{Finding, TopicId};
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
+use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::util::topic_name;
 
 use crate::client::context::{Context, MISADVERTISED, NEVER_ANSWERED};
 use crate::client::topic_configs::{alter_command, subject_of, value_of};
-use crate::client::{Client, creation_error_message, release, topic_configs};
+use crate::client::{Client, creation_problem, release, topic_configs};
 use crate::producer::is_legal_topic;
 use crate::producer::partition_counts::fetch_count;
 use crate::settings::Settings;
@@ -46,9 +47,9 @@ struct Existing {
     replicas: usize,
 }
 
-/// Like [`check`], with typed findings.
+/// Checks the settings, the brokers and these topics.
 pub async fn findings(settings: &Settings, topics: &[String]) -> Vec<Finding> {
-    let mut findings: Vec<Finding> = settings.warnings().iter().map(|warning| setting_finding(warning)).collect();
+    let mut findings: Vec<Finding> = settings.warnings().iter().map(setting_finding).collect();
     let deadline = Instant::now() + LIMIT;
     let requested = settings.clone();
     let names = topics.to_vec();
@@ -62,28 +63,28 @@ pub async fn findings(settings: &Settings, topics: &[String]) -> Vec<Finding> {
     findings
 }
 
-fn setting_finding(warning: &str) -> Finding {
-    let finding = Finding::parse(codes::CONFIG_WARNING, "sink settings", warning);
+fn setting_finding(warning: &Problem) -> Finding {
     // Kafka Connect does that by default, so an imported configuration does too.
-    let is_usual = finding.code == codes::KAFKA_AUTO_CREATE_TOPICS;
-    Finding { severity: if is_usual { Severity::Note } else { Severity::Warning }, ..finding }
+    let is_usual = warning.code == codes::KAFKA_AUTO_CREATE_TOPICS;
+    Finding::of(if is_usual { Severity::Note } else { Severity::Warning }, "sink settings", warning)
 }
 
 /// Logs in to a broker with a new client and the current secret files, in at most about 15 s.
 ///
 /// # Errors
 /// Returns the cause and the remedy.
-pub async fn log_in(settings: &Settings) -> Result<(), String> {
+pub async fn log_in(settings: &Settings) -> Result<(), Problem> {
     let settings = settings.clone();
     let attempt = move || {
-        let client =
-            Client::new(&settings, Context::quiet(&settings)).map_err(|error| creation_error_message(&error))?;
+        let client = Client::new(&settings, Context::quiet(&settings)).map_err(|error| creation_problem(&error))?;
         match cluster_id(&client, Instant::now() + LIMIT) {
             Some(_) => Ok(()),
-            None => Err(unreachable(&settings, client.context()).to_string()),
+            None => Err(unreachable(&settings, client.context()).problem),
         }
     };
-    tokio::task::spawn_blocking(attempt).await.unwrap_or_else(|error| Err(format!("[unexpected] {error}")))
+    tokio::task::spawn_blocking(attempt)
+        .await
+        .unwrap_or_else(|error| Err(Problem::new(codes::UNEXPECTED, error.to_string())))
 }
 
 /// Returns the size of the largest record that the producer accepts.
@@ -135,8 +136,7 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
         Ok(client) => client,
         Err(error) => {
             let remedy = "correct the [sink.kafka] settings";
-            let finding =
-                Finding::parse(codes::KAFKA_SETTINGS_REFUSED, "sink settings", &creation_error_message(&error));
+            let finding = Finding::of(Severity::Error, "sink settings", creation_problem(&error));
             return (vec![finding.also(remedy)], Vec::new());
         }
     };
@@ -206,19 +206,26 @@ fn compression(settings: &Settings) -> String {
 
 fn unreachable(settings: &Settings, context: &Context) -> Finding {
     let servers = settings.servers();
-    if let Some(message) = context.token_failure() {
-        return Finding::error(codes::KAFKA_LOGIN_FAILED, "brokers", "cannot log in", "").because(&message);
+    if let Some(error) = context.token_failure() {
+        return Finding::of(
+            Severity::Error,
+            "brokers",
+            error.explain(Problem::new(codes::KAFKA_LOGIN_FAILED, "cannot log in")),
+        );
     }
     if let Some(failure) = context.fatal_login_error() {
         let remedy = format!("check which security settings {servers} requires");
-        return Finding::parse(codes::KAFKA_LOGIN_FAILED, "brokers", &failure.reason).also(remedy);
+        return Finding::of(Severity::Error, "brokers", failure).also(remedy);
     }
-    if let Some(message) = context.login_failure() {
-        return Finding::parse(codes::KAFKA_LOGIN_FAILED, "brokers", &message);
+    if let Some(problem) = context.login_failure() {
+        return Finding::of(Severity::Error, "brokers", problem);
     }
     let message = format!("cannot connect to Kafka at {servers}");
     let finding = Finding::error(codes::KAFKA_UNREACHABLE, "brokers", message, NEVER_ANSWERED);
-    Finding { cause: context.last_error(), ..finding }
+    match context.last_error() {
+        Some(cause) => finding.cause(cause),
+        None => finding,
+    }
 }
 
 /// Returns the lowest number of replicas of a topic's partitions, or the reason why the topic is unusable.
@@ -253,10 +260,7 @@ fn topic_error(settings: &Settings, subject: &str, topic: &str, brokers: usize, 
             codes::TOPIC_NOT_AUTHORIZED,
             subject,
             "the principal is not authorized to describe the topic",
-            Hint::default().shell(format!(
-                "kafka-acls.sh --bootstrap-server {} --add --allow-principal <principal> --producer --topic {topic}",
-                settings.servers_argument()
-            )),
+            Hint::default().shell(crate::grant_command(&settings.servers_argument(), topic)),
         ),
         code => {
             let remedy = "check the brokers' health and try again";
@@ -267,8 +271,8 @@ fn topic_error(settings: &Settings, subject: &str, topic: &str, brokers: usize, 
 
 fn missing(settings: &Settings, subject: &str, topic: &str, brokers: usize) -> Finding {
     let create = format!(
-        "kafka-topics.sh --bootstrap-server {} --create --topic {topic} --partitions 3 --replication-factor {}",
-        settings.servers_argument(),
+        "{} --replication-factor {}",
+        crate::create_command(&settings.servers_argument(), topic),
         brokers.clamp(1, 3)
     );
     let (severity, message, advice) = if settings.topic_creation().is_some() {
@@ -282,7 +286,7 @@ fn missing(settings: &Settings, subject: &str, topic: &str, brokers: usize) -> F
         (Severity::Error, message, "set [sink.topic_creation], or run: ")
     };
     let finding = Finding::new(severity, codes::TOPIC_MISSING, subject, message, Hint::new(advice).shell(create));
-    Finding { missing_topic: Some(TopicId::of(topic)), ..finding }
+    finding.of_topic(topic)
 }
 
 fn single_replica(topic: &str, replicas: usize) -> Option<Finding> {

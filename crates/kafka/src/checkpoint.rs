@@ -11,11 +11,13 @@
 
 use std::time::Duration;
 
-use walpost_core::diagnostics::failure::Failure;
+use walpost_core::codes;
+use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port;
 use walpost_core::position::{Checkpoint, Epoch};
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::command;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 
 use crate::internal_topic;
@@ -52,26 +54,18 @@ const TOPIC_SPEC: TopicSpec = TopicSpec {
 };
 
 /// An error in reading or writing a checkpoint.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum CheckpointError {
     /// The topic cannot be read.
-    #[error("[checkpoint_unreadable] cannot read the checkpoint")]
-    Read(#[source] ReadError),
+    Read(ReadError),
     /// The Kafka transaction that carries the checkpoint failed.
-    #[error("[checkpoint_write_failed] cannot write the checkpoint: {0}")]
     Write(Failure),
     /// A newer version of walpost wrote the checkpoint.
-    #[error(
-        "[checkpoint_format_newer] cannot read the checkpoint: it has format version {found}, but this walpost \
-         supports only up to {}",
-        Checkpoint::FORMAT_VERSION
-    )]
     NewerFormat {
         /// The format version of the stored checkpoint.
         found: u64,
     },
     /// The record is not a valid checkpoint.
-    #[error("[checkpoint_damaged] the checkpoint of relay \"{relay}\" in topic \"{topic}\" is damaged: {reason}")]
     Damaged {
         /// The relay's name.
         relay: String,
@@ -81,7 +75,6 @@ pub enum CheckpointError {
         reason: String,
     },
     /// The new position is before the stored one.
-    #[error("[checkpoint_backwards] cannot move the checkpoint back from {stored} to {offered}")]
     Backwards {
         /// The stored position.
         stored: Lsn,
@@ -89,28 +82,53 @@ pub enum CheckpointError {
         offered: Lsn,
     },
     /// The caller tried to save the checkpoint without claiming it first.
-    #[error("[checkpoint_not_claimed] cannot save the checkpoint: this process has not claimed it")]
     NotClaimed,
 }
 
 impl CheckpointError {
-    /// Returns the operator's next step, or `None` if a retry may succeed.
+    /// Returns whether no retry can succeed until an operator has acted.
     #[must_use]
-    pub fn remedy(&self) -> Option<String> {
+    pub fn needs_operator(&self) -> bool {
         match self {
-            Self::Read(error) => internal_topic::read_remedy(error, &TOPIC_SPEC),
-            Self::Write(failure) => internal_topic::write_remedy(failure),
-            Self::NotClaimed => None,
-            Self::NewerFormat { .. } => Some("run the walpost version that wrote it, or a newer one".to_owned()),
-            Self::Damaged { .. } => {
-                Some(format!("to resume from the slot's confirmed position, run: {}", command("checkpoint adopt-slot")))
-            }
-            Self::Backwards { .. } => {
-                Some(format!("restart the relay. To see the stored checkpoint, run: {}", command("checkpoint show")))
-            }
+            Self::Read(error) => error.needs_operator(),
+            Self::Write(failure) => failure.class == Class::Configuration,
+            Self::NotClaimed => false,
+            Self::NewerFormat { .. } | Self::Damaged { .. } | Self::Backwards { .. } => true,
+        }
+    }
+
+    /// Returns the problem.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        match self {
+            Self::Read(error) => Problem::new(codes::CHECKPOINT_UNREADABLE, "cannot read the checkpoint")
+                .because(internal_topic::read_problem(error, &TOPIC_SPEC)),
+            Self::Write(failure) => Problem::new(codes::CHECKPOINT_WRITE_FAILED, "cannot write the checkpoint")
+                .because(internal_topic::write_problem(failure)),
+            Self::NewerFormat { found } => Problem::new(codes::CHECKPOINT_FORMAT_NEWER, "cannot read the checkpoint")
+                .cause(format!(
+                    "it has format version {found}, but this walpost supports only up to {}",
+                    Checkpoint::FORMAT_VERSION
+                ))
+                .hint("run the walpost version that wrote it, or a newer one"),
+            Self::Damaged { relay, topic, reason } => Problem::new(
+                codes::CHECKPOINT_DAMAGED,
+                format!("the checkpoint of relay \"{relay}\" in topic \"{topic}\" is damaged"),
+            )
+            .cause(reason)
+            .hint(Hint::new("to resume from the slot's confirmed position, run: ").walpost("checkpoint adopt-slot")),
+            Self::Backwards { stored, offered } => Problem::new(
+                codes::CHECKPOINT_BACKWARDS,
+                format!("cannot move the checkpoint back from {stored} to {offered}"),
+            )
+            .hint(Hint::new("restart the relay. To see the stored checkpoint, run: ").walpost("checkpoint show")),
+            Self::NotClaimed => Problem::new(codes::CHECKPOINT_NOT_CLAIMED, "cannot save the checkpoint")
+                .cause("this process has not claimed it"),
         }
     }
 }
+
+walpost_core::error_with_problem!(CheckpointError);
 
 /// One relay's record in the checkpoint topic.
 #[derive(Debug)]
@@ -271,7 +289,7 @@ fn next_epoch(stored: Option<&Checkpoint>) -> Epoch {
     Epoch(stored.map_or(0, |stored| stored.epoch.0).saturating_add(1))
 }
 
-/// Like [`CheckpointTopic::check`], with typed findings.
+/// Returns the problems with the checkpoint topic.
 pub async fn checkpoint_topic_findings(store: &CheckpointTopic) -> Vec<Finding> {
     internal_topic::check(&store.settings, &store.topic, &TOPIC_SPEC).await
 }

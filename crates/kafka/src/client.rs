@@ -30,6 +30,9 @@ use rdkafka::client::DefaultClientContext;
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, Producer as _};
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+
 use crate::client::context::Context;
 use crate::client::raw::Handle;
 use crate::client::reload::FileVersions;
@@ -117,22 +120,25 @@ pub(crate) fn admin(settings: &Settings) -> Result<Authenticated<AdminClient<Def
     Authenticated::new(settings, settings.client_config().create()?, |admin| admin.inner().native_ptr())
 }
 
-/// Returns the message for a failed client creation. The error's own text may contain a property's value.
-pub(crate) fn creation_error_message(error: &KafkaError) -> String {
+/// Returns the problem of a failed client creation. The error's own text may contain a property's value.
+pub(crate) fn creation_problem(error: &KafkaError) -> Problem {
     match error {
         KafkaError::ClientConfig(_, _, name, _) => {
-            format!("[kafka_settings_refused] librdkafka rejects the value of {name}; correct it under [sink.kafka]")
+            Problem::new(codes::KAFKA_SETTINGS_REFUSED, format!("librdkafka rejects the value of {name}"))
+                .hint("correct it under [sink.kafka]")
         }
         KafkaError::ClientCreation(reason) if reason.contains("asn1 encoding") || reason.contains("PKCS#12") => {
-            format!(
-                "[kafka_settings_refused] librdkafka cannot read a key or a key store: {reason}; ssl.keystore.location \
-                 needs PKCS#12 and its password. Convert a JKS file with keytool -importkeystore -deststoretype PKCS12"
-            )
+            Problem::new(codes::KAFKA_SETTINGS_REFUSED, "librdkafka cannot read a key or a key store")
+                .cause(reason)
+                .hint(
+                    "ssl.keystore.location needs PKCS#12 and its password. Convert a JKS file with keytool \
+                       -importkeystore -deststoretype PKCS12",
+                )
         }
         KafkaError::ClientCreation(reason) => {
-            format!("[kafka_settings_refused] librdkafka rejects the [sink.kafka] settings: {reason}")
+            Problem::new(codes::KAFKA_SETTINGS_REFUSED, "librdkafka rejects the [sink.kafka] settings").cause(reason)
         }
-        error => format!("[kafka_settings_refused] cannot create the Kafka client: {error}"),
+        error => Problem::new(codes::KAFKA_SETTINGS_REFUSED, "cannot create the Kafka client").cause(error),
     }
 }
 

@@ -42,11 +42,15 @@ pub(crate) use reader::SharedIndex;
 use records::RecordBuilder;
 pub(crate) use sink::TransactionalDlq;
 use tracing::debug;
-use walpost_core::diagnostics::failure::Failure;
+use walpost_core::codes;
+use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::admin::Unreadable;
-use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey};
+use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey};
 use walpost_core::port::DeadLetters;
+use walpost_core::problem::Problem;
+use walpost_core::problem::Reason;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::problem::hint::command;
 use walpost_core::time::Timestamp;
 use writer::{DlqWriter, write_failure};
@@ -89,22 +93,13 @@ const TOPIC_SPEC: TopicSpec = TopicSpec {
 };
 
 /// An error in reading or writing dead letters.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum DlqError {
     /// The topic cannot be read.
-    #[error("[dlq_unreadable] cannot read the dead letters")]
-    Read(#[source] ReadError),
+    Read(ReadError),
     /// The topic cannot be written.
-    #[error("{0}")]
     Write(Failure),
     /// Some of this relay's dead letters are unreadable, so the relay cannot know which keys to park.
-    #[error(
-        "[dlq_entry_unreadable] cannot read the dead letter at offset {} of topic \"{topic}\" (key {}): {}{}",
-        first.id,
-        first.key,
-        first.reason,
-        others(*more)
-    )]
     Unreadable {
         /// The DLQ topic.
         topic: String,
@@ -114,18 +109,16 @@ pub enum DlqError {
         more: usize,
     },
     /// A dead letter's document is invalid. The error omits its content, which may include payload data.
-    #[error("[dlq_entry_damaged] dead letter {id} in topic \"{topic}\" is damaged: {reason}")]
     Damaged {
         /// The dead letter's id.
         id: i64,
         /// The DLQ topic.
         topic: String,
         /// Why the document is invalid.
-        reason: String,
+        reason: Reason,
     },
     /// A part is no longer at its indexed offset because the topic was compacted. The next read rebuilds the index and
     /// finds it.
-    #[error("[dlq_topic_changed] the dead letters in topic \"{topic}\" moved during the read; rereading the topic")]
     Moved {
         /// The DLQ topic.
         topic: String,
@@ -133,20 +126,52 @@ pub enum DlqError {
 }
 
 impl DlqError {
-    /// Returns the operator's next step, or `None` if a retry may succeed.
+    /// Returns whether no retry can succeed until an operator has acted.
     #[must_use]
-    pub fn remedy(&self) -> Option<String> {
+    pub fn needs_operator(&self) -> bool {
         match self {
-            Self::Read(error) => internal_topic::read_remedy(error, &TOPIC_SPEC),
-            Self::Write(failure) => internal_topic::write_remedy(failure),
-            Self::Moved { .. } => None,
-            Self::Damaged { id, .. } | Self::Unreadable { first: Unreadable { id, .. }, .. } => Some(format!(
-                "run the walpost version that wrote it, or a newer one. To drop it instead, so that its row is never \
-                 published, run: {}",
-                command(&format!("dlq drop --id {id} --yes"))
-            )),
+            Self::Read(error) => error.needs_operator(),
+            Self::Write(failure) => failure.class == Class::Configuration,
+            Self::Moved { .. } => false,
+            Self::Damaged { .. } | Self::Unreadable { .. } => true,
         }
     }
+
+    /// Returns the problem.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        match self {
+            Self::Read(error) => Problem::new(codes::DLQ_UNREADABLE, "cannot read the dead letters")
+                .because(internal_topic::read_problem(error, &TOPIC_SPEC)),
+            Self::Write(failure) => internal_topic::write_problem(failure),
+            Self::Unreadable { topic, first: Unreadable { id, key, reason }, more } => {
+                let what = format!(
+                    "cannot read the dead letter at offset {id} of topic \"{topic}\" (key {key}){}",
+                    others(*more)
+                );
+                let problem = Problem::new(codes::DLQ_ENTRY_UNREADABLE, what).hint(upgrade_or_drop(*id));
+                Problem { cause: Some(reason.clone().into()), ..problem }
+            }
+            Self::Damaged { id, topic, reason } => {
+                let what = format!("dead letter {id} in topic \"{topic}\" is damaged");
+                let problem = Problem::new(codes::DLQ_ENTRY_DAMAGED, what).hint(upgrade_or_drop(*id));
+                Problem { cause: Some(reason.clone().into()), ..problem }
+            }
+            Self::Moved { topic } => Problem::new(
+                codes::DLQ_TOPIC_CHANGED,
+                format!("the dead letters in topic \"{topic}\" moved during the read"),
+            )
+            .hint("rereading the topic"),
+        }
+    }
+}
+
+walpost_core::error_with_problem!(DlqError);
+
+fn upgrade_or_drop(id: i64) -> Hint {
+    let text = "run the walpost version that wrote it, or a newer one. To drop it instead, so that its row is never \
+                published, run: ";
+    Hint::new(text).walpost(format!("dlq drop --id {id} --yes"))
 }
 
 fn others(more: usize) -> String {
@@ -429,10 +454,10 @@ fn assemble_dead_letter(
         return Err(DlqError::Moved { topic: topic.to_owned() });
     };
     let damaged =
-        |error: format::DecodeError| DlqError::Damaged { id: id.0, topic: topic.to_owned(), reason: error.to_string() };
+        |error: format::DecodeError| DlqError::Damaged { id: id.0, topic: topic.to_owned(), reason: error.reason() };
     let mut dead_letter = format::read_document(row, &parts.concat()).map_err(damaged)?.dead_letter;
-    let reason = entry.new_reason().or(format::reason(&dead_letter.cause)).map(str::to_owned);
-    dead_letter.cause = format::cause(entry.cause(), reason.as_deref());
+    let reason = entry.new_reason().map(str::to_owned).or_else(|| dead_letter.cause.stored_reason());
+    dead_letter.cause = Cause::from_stored(entry.cause(), &reason.unwrap_or_default());
     Ok(dead_letter)
 }
 
@@ -443,7 +468,7 @@ fn now() -> Timestamp {
     Timestamp::from_unix_micros(micros).unwrap_or_default()
 }
 
-/// Like [`DlqTopic::check`], with typed findings.
+/// Returns the problems with the DLQ topic.
 pub async fn dlq_topic_findings(store: &DlqTopic) -> Vec<Finding> {
     internal_topic::check(&store.settings, store.records.topic(), &TOPIC_SPEC).await
 }

@@ -11,6 +11,8 @@ use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::util::topic_name;
@@ -114,59 +116,49 @@ fn create_within_policy(settings: &Settings, name: &str, config: &[(&str, &str)]
 
 fn admin(settings: &Settings) -> Result<Authenticated<AdminClient<DefaultClientContext>>, Failure> {
     crate::client::admin(settings)
-        .map_err(|error: KafkaError| Failure::new(Class::Configuration, crate::client::creation_error_message(&error)))
+        .map_err(|error: KafkaError| Failure::new(Class::Configuration, crate::client::creation_problem(&error)))
 }
 
 fn create_error(servers: &str, topic: &str, spec: &TopicSpec, code: Code, reason: &str) -> CreateError {
+    let refused = |own_code, cause: &str, step: &str| {
+        let hint = Hint::new(step).shell(create_command(servers, topic, spec));
+        let problem = Problem::new(own_code, format!("cannot create topic \"{topic}\"")).cause(cause).hint(hint);
+        CreateError::Permanent(Failure::new(Class::Configuration, problem))
+    };
     match code {
-        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => CreateError::Permanent(Failure::new(
-            Class::Configuration,
-            format!(
-                "[topic_create_denied] cannot create topic \"{topic}\": the user is not authorized; ask a Kafka \
-                 administrator to run: {}",
-                create_command(servers, topic, spec)
-            ),
-        )),
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
+            refused(codes::TOPIC_CREATE_DENIED, "the user is not authorized", "ask a Kafka administrator to run: ")
+        }
         Code::PolicyViolation | Code::InvalidReplicationFactor | Code::InvalidConfig | Code::InvalidTopic => {
-            CreateError::Permanent(Failure::new(
-                Class::Configuration,
-                format!(
-                    "[topic_create_failed] cannot create topic \"{topic}\": {reason}; adjust this command to settings \
-                     that the brokers accept, then run it: {}",
-                    create_command(servers, topic, spec)
-                ),
-            ))
+            let step = "adjust this command to settings that the brokers accept, then run it: ";
+            refused(codes::TOPIC_CREATE_FAILED, reason, step)
         }
         _ => CreateError::Transient(ReadError::Kafka { topic: topic.to_owned(), reason: reason.to_owned() }),
     }
 }
 
-/// Returns the operator's next step after a read error. Returns `None` if a retry may succeed, or if the step depends
-/// on the topic's contents.
-pub(crate) fn read_remedy(error: &ReadError, spec: &TopicSpec) -> Option<String> {
+/// Returns the problem of a read error, with the next step that depends on the topic.
+pub(crate) fn read_problem(error: &ReadError, spec: &TopicSpec) -> Problem {
     match error {
-        ReadError::Missing { topic } => Some(create_remedy(UNKNOWN_SERVERS, topic, spec).to_string()),
-        ReadError::Forbidden { topic } => Some(grant_command(UNKNOWN_SERVERS, topic)),
-        ReadError::Locked { .. } => Some(LOGIN_REMEDY.to_owned()),
-        ReadError::TooLarge { .. }
-        | ReadError::Unreachable { .. }
-        | ReadError::Kafka { .. }
-        | ReadError::Deadline { .. }
-        | ReadError::Hidden { .. } => None,
+        ReadError::Missing { topic } => error.problem().hint(create_remedy(UNKNOWN_SERVERS, topic, spec)),
+        ReadError::Forbidden { topic } => {
+            error.problem().hint(Hint::default().shell(grant_command(UNKNOWN_SERVERS, topic)))
+        }
+        _ => error.problem(),
     }
 }
 
-/// Returns the operator's next step after a write error, or `None` if a retry may succeed.
-pub(crate) fn write_remedy(failure: &Failure) -> Option<String> {
-    (failure.class == Class::Configuration)
-        .then(|| "fix the cause, then restart walpost (no events are lost in the meantime)".to_owned())
+/// Returns the problem of a write error. One that needs an operator ends the relay.
+pub(crate) fn write_problem(failure: &Failure) -> Problem {
+    let problem = Problem::from(failure);
+    if failure.class == Class::Configuration {
+        return problem.also("fix the cause, then restart walpost (no events are lost in the meantime)");
+    }
+    problem
 }
 
-/// The operator's next step when the brokers reject walpost's login.
-const LOGIN_REMEDY: &str = "correct security.protocol, sasl.* or ssl.* in [sink.kafka]";
-
 /// Stands in for the bootstrap servers in a command when the error does not carry them.
-const UNKNOWN_SERVERS: &str = "<broker>";
+pub(crate) const UNKNOWN_SERVERS: &str = "<broker>";
 
 /// Returns the bootstrap servers as one shell word, for the `--bootstrap-server` option of Kafka's tools.
 pub(crate) fn bootstrap_argument(settings: &Settings) -> String {
@@ -193,7 +185,7 @@ pub(crate) fn grant_command(servers: &str, topic: &str) -> String {
 }
 
 /// Reports problems with the topic, including settings that weaken the delivery guarantees. The health of the brokers
-/// themselves is left to [`check`](crate::check()).
+/// themselves is left to [`findings`](crate::check::findings).
 pub(crate) async fn check(settings: &Settings, topic: &str, spec: &TopicSpec) -> Vec<Finding> {
     let subject = format!("topic \"{topic}\"");
     if !is_legal_topic(topic) {
@@ -242,13 +234,10 @@ pub(crate) async fn check(settings: &Settings, topic: &str, spec: &TopicSpec) ->
             )]
         }
         Ok(Err(error @ ReadError::Locked { .. })) => {
-            vec![Finding::parse(codes::KAFKA_LOGIN_FAILED, subject, &error.to_string()).also(LOGIN_REMEDY)]
+            vec![Finding::of(Severity::Error, subject, error)]
         }
         Ok(Err(error @ (ReadError::Kafka { .. } | ReadError::Deadline { .. } | ReadError::Hidden { .. }))) => {
-            vec![
-                Finding::parse(codes::TOPIC_UNREADABLE, subject, &error.to_string())
-                    .also("check the brokers' health, then try again"),
-            ]
+            vec![Finding::of(Severity::Error, subject, error).also("check the brokers' health, then try again")]
         }
         Ok(Ok(replicas)) => check_settings(settings, topic, spec, replicas).await,
         Err(_) => vec![Finding::error(codes::UNEXPECTED, subject, "the topic check failed unexpectedly", "try again")],
@@ -367,7 +356,7 @@ pub(crate) const PARTITION: i32 = 0;
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::diagnostics::finding::Severity;
+    use walpost_core::diagnostics::severity::Severity;
 
     use super::*;
 

@@ -32,6 +32,7 @@ mod settings;
 mod transaction;
 
 pub use checkpoint::{CheckpointError, CheckpointTopic};
+pub use client::classify::{create_command, grant_command};
 pub use dlq::{DlqAdmin, DlqCache, DlqError, DlqTopic};
 pub use producer::Producer;
 pub use producer::record::is_legal_topic;

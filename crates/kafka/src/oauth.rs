@@ -93,15 +93,15 @@ fn start_thread(settings: Settings, state: Weak<Mutex<State>>) -> std::io::Resul
 
 /// Gets a token, with the current contents of the secret files.
 fn fetch(settings: &Settings, google: &Login) -> Result<Token, TokenError> {
-    let settings = settings.with_current_secrets().map_err(TokenError::Unavailable)?;
-    match Source::of(&settings).map_err(|error| TokenError::Refused(error.to_string()))? {
+    let settings = settings.with_current_secrets().map_err(|cause| TokenError::unavailable(cause, ""))?;
+    match Source::of(&settings).map_err(|error| TokenError::refused(error.to_string(), ""))? {
         Some(Source::Oidc(endpoint)) => block_on(&endpoint.to_string(), endpoint.fetch()),
         Some(Source::File(path)) => file::read(&path),
         Some(Source::Command(command)) => block_on(TOKEN_COMMAND, from_command(TOKEN_COMMAND, &command)),
         Some(Source::Google) => block_on("Google's login", google_token(google)),
         #[cfg(feature = "msk-iam")]
         Some(Source::Msk { region }) => block_on("the AWS credential chain", msk::fetch(region)),
-        None => Err(TokenError::Refused("no token source is configured".to_owned())),
+        None => Err(TokenError::refused("no token source is configured", "")),
     }
 }
 
@@ -114,7 +114,7 @@ async fn google_token(login: &Login) -> Result<Token, TokenError> {
 /// Runs a request to `what` within the time limit.
 fn block_on(what: &str, request: impl Future<Output = Result<Token, TokenError>>) -> Result<Token, TokenError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| TokenError::Unavailable(error.to_string()))?;
+    let runtime = runtime.map_err(|error| TokenError::unavailable(error.to_string(), ""))?;
     let fetched = runtime.block_on(async { tokio::time::timeout(FETCH_LIMIT, request).await });
     // Dropping the runtime would wait for a DNS lookup that hangs.
     runtime.shutdown_background();

@@ -39,8 +39,10 @@ use sending::send_is_due;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::{debug, info, warn};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket, Window};
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 
 use crate::client::classify::Undelivered;
@@ -48,7 +50,7 @@ use crate::client::context::Context;
 use crate::client::inbox::{DeliveryError, Report, Slot};
 use crate::client::message::Message;
 use crate::client::reload::Reload;
-use crate::client::{Client, creation_error_message};
+use crate::client::{Client, creation_problem};
 use crate::producer::batching::Batcher;
 use crate::producer::partitioner::Partitioner;
 use crate::producer::probe::Probe;
@@ -298,7 +300,10 @@ impl Producer {
         if all_finish(self.start_purge(purge), deadline).await {
             return Ok(());
         }
-        Err(Failure::new(Class::Sink, "[kafka_reset_failed] cannot purge the Kafka client's pending records; retrying"))
+        Err(Failure::new(
+            Class::Sink,
+            Problem::new(codes::KAFKA_RESET_FAILED, "cannot purge the Kafka client's pending records").hint("retrying"),
+        ))
     }
 
     fn start_purge(&self, purge: Purge) -> Vec<JoinHandle<()>> {
@@ -443,7 +448,7 @@ impl Sink for Producer {
         self.client().context().fatal_login_error()
     }
 
-    fn outage(&self) -> Option<&str> {
+    fn outage(&self) -> Option<&Problem> {
         self.probe.outage()
     }
 
@@ -467,10 +472,11 @@ impl Sink for Producer {
             self.purge(Purge::All, deadline).await?;
             self.collect_until(deadline.min(Instant::now() + PURGE_INTERVAL)).await;
             if self.outstanding() > 0 && Instant::now() >= deadline {
-                let reason = format!(
-                    "[kafka_reset_failed] the Kafka client still holds {} records; retrying",
-                    self.outstanding()
-                );
+                let reason = Problem::new(
+                    codes::KAFKA_RESET_FAILED,
+                    format!("the Kafka client still holds {} records", self.outstanding()),
+                )
+                .hint("retrying");
                 return Err(Failure::new(Class::Sink, reason));
             }
         }
@@ -480,11 +486,11 @@ impl Sink for Producer {
         let Ok(Ok(fresh)) = fresh else {
             return Err(Failure::new(
                 Class::Sink,
-                "[kafka_reset_failed] timed out recreating the Kafka client; retrying",
+                Problem::new(codes::KAFKA_RESET_FAILED, "timed out recreating the Kafka client").hint("retrying"),
             ));
         };
         // These settings have worked before, so the likely cause is a TLS file that is being replaced.
-        let fresh = fresh.map_err(|failure| Failure::new(Class::Sink, format!("{failure}; retrying")))?;
+        let fresh = fresh.map_err(|failure| Failure::new(Class::Sink, Problem::from(failure).also("retrying")))?;
         self.replace_client(fresh);
         debug!("recreated the Kafka client");
         Ok(())
@@ -502,7 +508,7 @@ async fn all_finish(tasks: Vec<JoinHandle<()>>, deadline: Instant) -> bool {
 }
 
 fn connect(settings: &Settings, context: Context) -> Result<Client, Failure> {
-    Client::new(settings, context).map_err(|error| Failure::new(Class::Configuration, creation_error_message(&error)))
+    Client::new(settings, context).map_err(|error| Failure::new(Class::Configuration, creation_problem(&error)))
 }
 
 fn batcher(settings: &Settings) -> Batcher<Message> {

@@ -21,6 +21,9 @@ use rdkafka::metadata::MetadataBroker;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tracing::debug;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+
 use crate::client::context::{effective_code, is_login_error};
 use crate::client::run_in_background;
 use crate::oauth::Authenticated;
@@ -53,13 +56,9 @@ const TAIL_GROWTH: i64 = 32;
 pub type LastValues = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// An error in reading a topic.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum ReadError {
-    /// No broker is reachable. The message includes the next step, so that all commands and the log show the same one.
-    #[error(
-        "[kafka_unreachable] cannot reach Kafka at {servers}: {reason}; start Kafka, or correct \"bootstrap.servers\" \
-         and \"security.protocol\" in [sink.kafka]"
-    )]
+    /// No broker is reachable.
     Unreachable {
         /// The bootstrap servers.
         servers: String,
@@ -67,7 +66,6 @@ pub enum ReadError {
         reason: String,
     },
     /// A broker was reachable, but every login attempt was rejected until the timeout.
-    #[error("[kafka_login_failed] cannot log in to any broker at {servers}: {reason}")]
     Locked {
         /// The bootstrap servers.
         servers: String,
@@ -75,7 +73,6 @@ pub enum ReadError {
         reason: String,
     },
     /// The broker did not respond, or rejected the request.
-    #[error("[topic_unreadable] cannot read topic {topic}: {reason}")]
     Kafka {
         /// The topic's name.
         topic: String,
@@ -83,36 +80,26 @@ pub enum ReadError {
         reason: String,
     },
     /// The topic does not exist.
-    #[error("[topic_missing] topic {topic} does not exist")]
     Missing {
         /// The topic's name.
         topic: String,
     },
     /// The user is not authorized to read the topic.
-    #[error("[topic_not_authorized] the user is not authorized to read topic {topic}")]
     Forbidden {
         /// The topic's name.
         topic: String,
     },
     /// The topic is too large to be an offsets topic.
-    #[error("[topic_too_large] topic {topic} is too large for an offsets topic: it holds over {MAX_BYTES} bytes")]
     TooLarge {
         /// The topic's name.
         topic: String,
     },
     /// The read timed out.
-    #[error("[topic_read_timeout] timed out while reading topic {topic}")]
     Deadline {
         /// The topic's name.
         topic: String,
     },
     /// Another producer's open transaction hides the committed records that follow its first record.
-    #[error(
-        "[topic_blocked_by_transaction] cannot read topic {topic} from offset {offset}: another producer's open \
-         transaction has blocked it for {} s; wait for that transaction to end, which takes at most its \
-         transaction.timeout.ms",
-        waited.as_secs()
-    )]
     Hidden {
         /// The topic's name.
         topic: String,
@@ -122,6 +109,54 @@ pub enum ReadError {
         waited: Duration,
     },
 }
+
+impl ReadError {
+    /// Returns whether no retry can succeed until an operator has acted.
+    #[must_use]
+    pub fn needs_operator(&self) -> bool {
+        matches!(self, Self::Missing { .. } | Self::Forbidden { .. } | Self::Locked { .. })
+    }
+
+    /// Returns the problem.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        match self {
+            Self::Unreachable { servers, reason } => {
+                Problem::new(codes::KAFKA_UNREACHABLE, format!("cannot reach Kafka at {servers}"))
+                    .cause(reason)
+                    .hint("start Kafka, or correct \"bootstrap.servers\" and \"security.protocol\" in [sink.kafka]")
+            }
+            Self::Locked { servers, reason } => {
+                Problem::new(codes::KAFKA_LOGIN_FAILED, format!("cannot log in to any broker at {servers}"))
+                    .cause(reason)
+                    .hint("correct security.protocol, sasl.* or ssl.* in [sink.kafka]")
+            }
+            Self::Kafka { topic, reason } => {
+                Problem::new(codes::TOPIC_UNREADABLE, format!("cannot read topic {topic}")).cause(reason)
+            }
+            Self::Missing { topic } => Problem::new(codes::TOPIC_MISSING, format!("topic {topic} does not exist")),
+            Self::Forbidden { topic } => {
+                Problem::new(codes::TOPIC_NOT_AUTHORIZED, format!("the user is not authorized to read topic {topic}"))
+                    .hint("grant it Describe and Read on the topic")
+            }
+            Self::TooLarge { topic } => {
+                Problem::new(codes::TOPIC_TOO_LARGE, format!("topic {topic} is too large for an offsets topic"))
+                    .cause(format!("it holds over {MAX_BYTES} bytes"))
+            }
+            Self::Deadline { topic } => {
+                Problem::new(codes::TOPIC_READ_TIMEOUT, format!("timed out while reading topic {topic}"))
+            }
+            Self::Hidden { topic, offset, waited } => Problem::new(
+                codes::TOPIC_BLOCKED_BY_TRANSACTION,
+                format!("cannot read topic {topic} from offset {offset}"),
+            )
+            .cause(format!("another producer's open transaction has blocked it for {} s", waited.as_secs()))
+            .hint("wait for that transaction to end, which takes at most its transaction.timeout.ms"),
+        }
+    }
+}
+
+walpost_core::error_with_problem!(ReadError);
 
 impl ReadError {
     /// Returns whether a retry may succeed.
@@ -503,7 +538,8 @@ mod tests {
     fn extracts_cause_from_broker_error() {
         for (reason, expected) in [
             (
-                "127.0.0.1:1/bootstrap: Connect to ipv4#127.0.0.1:1 failed: Connection refused (after 0ms in state CONNECT)",
+                "127.0.0.1:1/bootstrap: Connect to ipv4#127.0.0.1:1 failed: Connection refused (after 0ms in state \
+                 CONNECT)",
                 "Connect to ipv4#127.0.0.1:1 failed: Connection refused",
             ),
             (

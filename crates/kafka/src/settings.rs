@@ -25,7 +25,9 @@ pub use learned::{KeyPartitions, TopicCounts};
 pub(crate) use max_clients::MAX_CLIENTS;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 pub use topic_creation::TopicCreation;
+use walpost_core::codes;
 use walpost_core::port::Window;
+use walpost_core::problem::Problem;
 
 use crate::bearer::Tokens;
 
@@ -55,7 +57,7 @@ pub struct Settings {
     properties: BTreeMap<String, String>,
     /// For each property that is read from a file, the file's path.
     secret_files: BTreeMap<String, String>,
-    warnings: Vec<String>,
+    warnings: Vec<Problem>,
     /// The operator's `linger.ms`.
     linger: Option<Duration>,
     tokens: Tokens,
@@ -166,9 +168,10 @@ impl Settings {
     /// `allow.auto.create.topics` is set, so a broker would create the topics first.
     pub fn with_topic_creation(self, rules: TopicCreation) -> Result<Self, SettingError> {
         if self.creates_topics() {
-            let reason = "[config_conflict] the brokers would create topics with their own defaults first; remove \
-                          allow.auto.create.topics from [sink.kafka]";
-            return Err(SettingError { name: "default.partitions".to_owned(), reason: reason.to_owned() });
+            let reason =
+                Problem::new(codes::CONFIG_CONFLICT, "the brokers would create topics with their own defaults first")
+                    .hint("remove allow.auto.create.topics from [sink.kafka]");
+            return Err(SettingError { name: "default.partitions".to_owned(), reason: reason.into() });
         }
         Ok(Self { topic_creation: Some(Arc::new(rules)), ..self })
     }
@@ -179,7 +182,7 @@ impl Settings {
 
     /// Returns a warning for each property that is allowed but risky.
     #[must_use]
-    pub fn warnings(&self) -> &[String] {
+    pub fn warnings(&self) -> &[Problem] {
         &self.warnings
     }
 
@@ -190,7 +193,7 @@ impl Settings {
     }
 
     /// Returns `bootstrap.servers` without whitespace, so that it is a single word in a shell command.
-    pub(crate) fn servers_argument(&self) -> String {
+    pub fn servers_argument(&self) -> String {
         let servers = self.servers().split([',', ' ', '\t', '\n']).filter(|server| !server.is_empty());
         servers.collect::<Vec<_>>().join(",")
     }
@@ -482,7 +485,7 @@ pub(crate) mod tests {
         }
         let error = settings(&[("transaction.timeout.ms", "1999")]).in_transactions("walpost-orders").unwrap_err();
         assert_eq!(error.name, "transaction.timeout.ms");
-        assert!(error.reason.contains("at least 2000"), "{error}");
+        assert!(error.reason.to_string().contains("at least 2000"), "{error}");
     }
 
     #[test]
@@ -531,6 +534,6 @@ pub(crate) mod tests {
         assert_eq!((none.get(MESSAGES), none.get(KILOBYTES)), ("1", "1024"));
 
         let small = errors(&[(KILOBYTES, "10")]);
-        assert!(small[0].reason.contains("at least 1024"), "{}", small[0]);
+        assert!(small[0].reason.to_string().contains("at least 1024"), "{}", small[0]);
     }
 }

@@ -30,10 +30,12 @@ use late_commit::{CommitStart, Requests, RetryTimes};
 use rdkafka::producer::Producer as _;
 use tokio::time::Instant;
 use tracing::{debug, info};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket, TransactionalSink, Window};
 use walpost_core::position::{Checkpoint, Identity, Timeline};
+use walpost_core::problem::Problem;
 use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Headers, Record};
@@ -99,7 +101,9 @@ impl Transactional {
     /// Returns a `Configuration` failure if librdkafka rejects the settings.
     pub fn new(settings: &Settings, relay: &str, topic: &str) -> Result<Self, Failure> {
         let id = transactional_id(relay);
-        let refused = |error: SettingError| Failure::new(Class::Configuration, error.to_string());
+        let refused = |error: SettingError| {
+            Failure::new(Class::Configuration, Problem::new(codes::KAFKA_SETTINGS_REFUSED, error.to_string()))
+        };
         let settings = settings.in_transactions(&id).map_err(refused)?;
         Ok(Self {
             timeout: settings.transaction_timeout(),
@@ -241,9 +245,11 @@ impl Transactional {
             true => "a transaction".to_owned(),
             false => format!("a transaction's checkpoint in topic \"{}\"", self.topic),
         };
-        let reason = format!(
-            "[transaction_timeout] {what} was not acknowledged within transaction.timeout.ms = {timeout}; retrying"
-        );
+        let reason = Problem::new(
+            codes::TRANSACTION_TIMEOUT,
+            format!("{what} was not acknowledged within transaction.timeout.ms = {timeout}"),
+        )
+        .hint("retrying");
         Failure::new(Class::Sink, reason)
     }
 
@@ -263,7 +269,12 @@ impl Transactional {
             match enqueue(self) {
                 Ok(()) => return Ok(()),
                 Err(Refusal::Full) if Instant::now() < deadline => self.producer.collect_until(deadline).await,
-                Err(Refusal::Full) => return Err(Failure::new(Class::Sink, Refusal::Full.to_string())),
+                Err(Refusal::Full) => {
+                    return Err(Failure::new(
+                        Class::Sink,
+                        Problem::new(codes::KAFKA_TEMPORARY_ERROR, Refusal::Full.to_string()),
+                    ));
+                }
                 Err(Refusal::Failed(failure)) => return Err(self.fence_or(failure)),
             }
         }
@@ -412,7 +423,7 @@ impl Transactional {
             let failure = failed.into_failure(call, &self.id, &self.servers, self.timeout, was_allowed);
             match self.producer.outage() {
                 Some(outage) if failure.class == Class::Sink => {
-                    Failure::new(Class::Sink, format!("{outage}; {failure}"))
+                    Failure::new(Class::Sink, Problem::from(failure).because(outage))
                 }
                 _ => failure,
             }
@@ -430,7 +441,9 @@ impl Transactional {
         }
         Failure::new(
             Class::Withdrawn,
-            "[record_withdrawn] cannot accept the record: no Kafka transaction is open; retrying",
+            Problem::new(codes::RECORD_WITHDRAWN, "cannot accept the record")
+                .cause("no Kafka transaction is open")
+                .hint("retrying"),
         )
     }
 }
@@ -475,7 +488,7 @@ impl Sink for Transactional {
         self.producer.fatal_error()
     }
 
-    fn outage(&self) -> Option<&str> {
+    fn outage(&self) -> Option<&Problem> {
         self.producer.outage()
     }
 
@@ -512,7 +525,7 @@ impl TransactionalSink for Transactional {
 }
 
 fn dlq_not_configured() -> Failure {
-    Failure::new(Class::Configuration, "[dlq_not_supported] no DLQ topic is configured")
+    Failure::new(Class::Configuration, Problem::new(codes::DLQ_NOT_SUPPORTED, "no DLQ topic is configured"))
 }
 
 /// Returns the relay's `transactional.id`. It is stable across restarts and unique among the relays of a cluster.

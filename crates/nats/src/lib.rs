@@ -25,7 +25,8 @@ pub const KIND: Kind = Kind {
         only: &[("create-stream", "false")],
         differences: "walpost adds the headers Nats-Msg-Id and walpost-key, and sends a tombstone as an empty message. \
                       It keeps the order of each key, but not the order across keys. A JWT and its seed go into one \
-                      credentials file, and a keystore into PEM files. Create the stream yourself. See `walpost man --read nats`.",
+                      credentials file, and a keystore into PEM files. Create the stream yourself. See `walpost man \
+                      --read nats`.",
     },
     #[cfg(feature = "transport")]
     build: Some(transport::build),

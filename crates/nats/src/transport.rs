@@ -142,7 +142,7 @@ impl JetStream {
             // Without that permission, only a new connection can rule out a stalled one.
             Err(error) => {
                 let kind = if cause == Unanswered::TimedOut { ErrorKind::Unreachable } else { ErrorKind::Temporary };
-                refusal(kind, subject, &format!("no stream answered, and {}", error.message.what))
+                refusal(kind, subject, &format!("no stream answered, and {}", error.message.message_with_cause()))
                     .hint("check that a stream has this subject, and has a leader")
             }
         }
@@ -150,7 +150,7 @@ impl JetStream {
 }
 
 fn refusal(kind: ErrorKind, subject: &str, cause: &str) -> SendError {
-    SendError::new(kind, format!("NATS did not take a message for {subject}: {cause}"))
+    SendError::new(kind, format!("NATS did not take a message for {subject}")).cause(cause)
 }
 
 impl Connection for JetStream {

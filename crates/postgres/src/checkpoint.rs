@@ -13,29 +13,26 @@ use std::path::PathBuf;
 pub use file::FileStore;
 pub use postgres::PostgresStore;
 pub use slot::SlotStore;
+use walpost_core::codes;
+use walpost_core::diagnostics::failure::chain;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch};
-use walpost_core::problem::hint::command;
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::{Expected, ServerState, SlotState};
 
-use crate::client::error::{Class, needs_operator};
+use crate::client::error::Class;
 
 /// Why a checkpoint could not be read or written.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum Error {
     /// The source database was unreachable or returned an error.
-    #[error("[checkpoint_unreachable] cannot access the checkpoint in the source database")]
     Postgres {
         /// The underlying error.
-        #[source]
         source: crate::client::error::Error,
     },
     /// Another writer has claimed the checkpoint.
-    #[error(
-        "[checkpoint_fenced] cannot write the checkpoint: it was claimed by another process \
-         (epoch {theirs}, ours is {ours})"
-    )]
     Fenced {
         /// The epoch that this process claimed.
         ours: u64,
@@ -43,7 +40,6 @@ pub enum Error {
         theirs: u64,
     },
     /// The position to save is older than the stored one.
-    #[error("[checkpoint_backwards] cannot move the checkpoint back from {stored} to {offered}")]
     Backwards {
         /// The stored position.
         stored: Lsn,
@@ -51,25 +47,18 @@ pub enum Error {
         offered: Lsn,
     },
     /// The checkpoint was removed while it was in use.
-    #[error("[checkpoint_removed] the checkpoint of relay \"{relay}\" was removed while the relay was running")]
     Gone {
         /// The name of the relay.
         relay: String,
     },
     /// The process tried to save the checkpoint without claiming it first.
-    #[error("[checkpoint_not_claimed] cannot save the checkpoint: this process has not claimed it")]
     NotClaimed,
     /// A newer version of walpost wrote the checkpoint.
-    #[error(
-        "[checkpoint_format_newer] the checkpoint has format {found}, but this walpost only supports formats up to {}",
-        Checkpoint::FORMAT_VERSION
-    )]
     NewerFormat {
         /// The stored format version.
         found: u32,
     },
     /// A stored field has an invalid value.
-    #[error("[checkpoint_damaged] the stored checkpoint has an invalid {field}: \"{value}\"")]
     Value {
         /// The name of the field.
         field: &'static str,
@@ -77,18 +66,15 @@ pub enum Error {
         value: String,
     },
     /// An operation on the checkpoint file failed.
-    #[error("[checkpoint_file_failed] cannot {action} the checkpoint file {}", .path.display())]
     File {
         /// The path of the file.
         path: PathBuf,
         /// The operation that failed, as a verb such as "read".
         action: &'static str,
         /// The underlying error.
-        #[source]
         source: io::Error,
     },
     /// The file does not contain a complete, valid checkpoint.
-    #[error("[checkpoint_damaged] the checkpoint file {} is damaged: {reason}", .path.display())]
     Damaged {
         /// The path of the file.
         path: PathBuf,
@@ -96,16 +82,13 @@ pub enum Error {
         reason: String,
     },
     /// Another process holds the lock on the file.
-    #[error("[checkpoint_file_locked] the checkpoint file {} is in use by another process", .path.display())]
     Locked {
         /// The path of the file.
         path: PathBuf,
     },
     /// There is nothing to copy.
-    #[error("[checkpoint_empty] there is no checkpoint to copy")]
     Empty,
     /// The slot cannot be adopted.
-    #[error("[slot_not_adoptable] cannot adopt the position of slot \"{slot}\": {reason}")]
     NoPosition {
         /// The name of the slot.
         slot: String,
@@ -113,76 +96,130 @@ pub enum Error {
         reason: String,
     },
     /// The `slot` store has no checkpoint of its own to replace or remove.
-    #[error(
-        "[checkpoint_store_is_slot] the \"slot\" store has no checkpoint of its own: it only uses the slot's \
-         confirmed position"
-    )]
     SlotKeepsNothing,
     /// The process began to shut down during the write.
-    #[error("[checkpoint_write_failed] cannot write the checkpoint file: the process is shutting down")]
     GivenUp,
 }
 
+walpost_core::error_with_problem!(Error);
+
 impl Error {
+    /// Returns what failed and why, with the next step if there is one.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        let adopt_slot =
+            || Hint::new("to resume from the slot's confirmed position, run: ").walpost("checkpoint adopt-slot");
+        match self {
+            Self::Postgres { source } => {
+                let what = "cannot access the checkpoint in the source database";
+                Problem::new(codes::CHECKPOINT_UNREACHABLE, what).because(source)
+            }
+            Self::Fenced { ours, theirs } => Problem::new(codes::CHECKPOINT_FENCED, "cannot write the checkpoint")
+                .cause(format!("it was claimed by another process (epoch {theirs}, ours is {ours})"))
+                .hint("run only one relay per slot (the relay that claimed the checkpoint keeps running)"),
+            Self::Backwards { stored, offered } => {
+                let what = format!("cannot move the checkpoint back from {stored} to {offered}");
+                let hint =
+                    Hint::new("restart the relay; to see the stored checkpoint, run: ").walpost("checkpoint show");
+                Problem::new(codes::CHECKPOINT_BACKWARDS, what).hint(hint)
+            }
+            Self::Gone { relay } => {
+                let what = format!("the checkpoint of relay \"{relay}\" was removed while the relay was running");
+                Problem::new(codes::CHECKPOINT_REMOVED, what)
+                    .hint("restart the relay, which then compares the slot and the checkpoint again")
+            }
+            Self::NotClaimed => Problem::new(codes::CHECKPOINT_NOT_CLAIMED, "cannot save the checkpoint")
+                .cause("this process has not claimed it"),
+            Self::NewerFormat { found } => {
+                let newest = Checkpoint::FORMAT_VERSION;
+                let what =
+                    format!("the checkpoint has format {found}, but this walpost only supports formats up to {newest}");
+                Problem::new(codes::CHECKPOINT_FORMAT_NEWER, what)
+                    .hint("run the walpost version that wrote it, or a newer one")
+            }
+            Self::Value { field, value } => {
+                let what = format!("the stored checkpoint has an invalid {field}");
+                Problem::new(codes::CHECKPOINT_DAMAGED, what).cause(format!("\"{value}\"")).hint(adopt_slot())
+            }
+            Self::File { path, action, source } => {
+                let what = format!("cannot {action} the checkpoint file {}", path.display());
+                let hint = file_hint(source).unwrap_or_default();
+                Problem::new(codes::CHECKPOINT_FILE_FAILED, what).cause(chain(source)).hint(hint)
+            }
+            Self::Damaged { path, reason } => {
+                let what = format!("the checkpoint file {} is damaged", path.display());
+                Problem::new(codes::CHECKPOINT_DAMAGED, what).cause(reason).hint(adopt_slot())
+            }
+            Self::Locked { path } => {
+                let what = format!("the checkpoint file {} is in use by another process", path.display());
+                Problem::new(codes::CHECKPOINT_FILE_LOCKED, what)
+                    .hint("stop the other process, or give this relay its own file in checkpoint.path")
+            }
+            Self::Empty => Problem::new(codes::CHECKPOINT_EMPTY, "there is no checkpoint to copy")
+                .hint(Hint::new("to see what a store contains, run: ").walpost("checkpoint show")),
+            Self::NoPosition { slot, reason } => {
+                let what = format!("cannot adopt the position of slot \"{slot}\"");
+                let hint = Hint::new("drop the slot with pg_drop_replication_slot, then run: ").walpost("init");
+                Problem::new(codes::SLOT_NOT_ADOPTABLE, what).cause(reason).hint(hint)
+            }
+            Self::SlotKeepsNothing => {
+                Problem::new(codes::CHECKPOINT_STORE_IS_SLOT, "the \"slot\" store has no checkpoint of its own")
+                    .cause("it only uses the slot's confirmed position")
+                    .hint("choose a store that keeps a checkpoint (postgres or file)")
+            }
+            Self::GivenUp => Problem::new(codes::CHECKPOINT_WRITE_FAILED, "cannot write the checkpoint file")
+                .cause("the process is shutting down"),
+        }
+    }
+
     /// Classifies the error as retryable or as needing an operator.
     #[must_use]
     pub fn class(&self) -> Class {
         match self {
             Self::Postgres { source } => source.class(),
-            Self::File { source, .. } => classify_file_error(source),
-            Self::GivenUp => Class::Transient,
-            Self::Locked { .. } => {
-                Class::NeedsOperator("stop the other process, or give this relay its own file in checkpoint.path")
-            }
-            Self::Fenced { .. } => Class::NeedsOperator(
-                "run only one relay per slot (the relay that claimed the checkpoint keeps running)",
-            ),
-            Self::Gone { .. } => {
-                Class::NeedsOperator("restart the relay, which then compares the slot and the checkpoint again")
-            }
-            Self::Backwards { .. } => {
-                needs_operator!("restart the relay; to see the stored checkpoint, run: {}", command("checkpoint show"))
-            }
-            Self::NewerFormat { .. } => Class::NeedsOperator("run the walpost version that wrote it, or a newer one"),
-            Self::Damaged { .. } | Self::Value { .. } => {
-                needs_operator!(
-                    "to resume from the slot's confirmed position, run: {}",
-                    command("checkpoint adopt-slot")
-                )
-            }
-            Self::Empty => needs_operator!("to see what a store contains, run: {}", command("checkpoint show")),
-            Self::NoPosition { .. } => {
-                needs_operator!("drop the slot with pg_drop_replication_slot, then run: {}", command("init"))
-            }
-            Self::SlotKeepsNothing => Class::NeedsOperator("choose a store that keeps a checkpoint (postgres or file)"),
+            Self::File { source, .. } if file_hint(source).is_some() => Class::NeedsOperator,
+            Self::File { .. } | Self::GivenUp => Class::Transient,
+            Self::Locked { .. }
+            | Self::Fenced { .. }
+            | Self::Gone { .. }
+            | Self::Backwards { .. }
+            | Self::NewerFormat { .. }
+            | Self::Damaged { .. }
+            | Self::Value { .. }
+            | Self::Empty
+            | Self::NoPosition { .. }
+            | Self::SlotKeepsNothing => Class::NeedsOperator,
             Self::NotClaimed => Class::Unforeseen,
         }
     }
 
-    /// Returns the next step for the operator, if the error needs one.
+    /// Returns whether the error persists until an operator takes the step in its hint.
     #[must_use]
-    pub fn remedy(&self) -> Option<&'static str> {
-        match self.class() {
-            Class::NeedsOperator(remedy) => Some(remedy),
-            _ => None,
-        }
+    pub fn needs_operator(&self) -> bool {
+        self.class() == Class::NeedsOperator
+    }
+
+    /// Returns whether the login to PostgreSQL failed.
+    #[must_use]
+    pub fn is_login_failure(&self) -> bool {
+        matches!(self, Self::Postgres { source } if source.is_login_failure())
     }
 }
 
-/// Classifies a file error. A wrong path, missing permissions and a read-only file system need an operator. Other
-/// errors, such as a full disk, may clear up.
-fn classify_file_error(error: &io::Error) -> Class {
+/// Returns the next step for a file error that needs an operator: a wrong path, missing permissions or a read-only file
+/// system. Other errors, such as a full disk, may clear up.
+fn file_hint(error: &io::Error) -> Option<&'static str> {
     match error.kind() {
         ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory => {
-            Class::NeedsOperator("create its directory, or set checkpoint.path to a file in an existing directory")
+            Some("create its directory, or set checkpoint.path to a file in an existing directory")
         }
-        ErrorKind::PermissionDenied => Class::NeedsOperator(
+        ErrorKind::PermissionDenied => Some(
             "let the user that walpost runs as read and write the file and its directory, or correct checkpoint.path",
         ),
-        ErrorKind::ReadOnlyFilesystem => Class::NeedsOperator(
+        ErrorKind::ReadOnlyFilesystem => Some(
             "remount the read-only file system as writable, or set checkpoint.path to a file on another file system",
         ),
-        _ => Class::Transient,
+        _ => None,
     }
 }
 

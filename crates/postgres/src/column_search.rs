@@ -10,7 +10,7 @@ use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field, table_name};
-use crate::json_fields;
+use crate::json_fields::ColumnPath;
 use crate::objects::RelayTable;
 use crate::own_records::erased::hash_sql;
 use crate::snapshot::comparison::Comparison;
@@ -31,7 +31,7 @@ struct Column {
     is_partitioned: bool,
     /// The number of the table and its partitions.
     relations: i64,
-    path: String,
+    path: ColumnPath,
     /// `None` for a JSON field.
     type_name: Option<String>,
     is_uuid: bool,
@@ -56,9 +56,9 @@ pub struct ValueSearch<'a> {
 }
 
 impl ColumnSearch {
-    /// Looks up each table, and the column of a [path](json_fields::column_path) in it. A table that lacks the column has
+    /// Looks up each table, and the column of a path in it. A table that lacks the column has
     /// no value.
-    pub async fn open(session: &Session, paths: &[(&TableName, String)]) -> Result<Self, Error> {
+    pub async fn open(session: &Session, paths: &[(&TableName, ColumnPath)]) -> Result<Self, Error> {
         // A domain has the output function of its base type.
         let query = format!(
             "SELECT class.oid, relkind = 'p' AS is_partitioned,
@@ -83,7 +83,7 @@ impl ColumnSearch {
         );
         let schemas: Vec<&str> = paths.iter().map(|(table, _)| table.schema.as_str()).collect();
         let names: Vec<&str> = paths.iter().map(|(table, _)| table.table.as_str()).collect();
-        let columns: Vec<&str> = paths.iter().map(|(_, path)| json_fields::column_of(path)).collect();
+        let columns: Vec<&str> = paths.iter().map(|(_, path)| path.column.as_str()).collect();
         let mut search = Self::default();
         for (row, (table, path)) in session.query(&query, &[&schemas, &names, &columns]).await?.iter().zip(paths) {
             if field(row, "is_readable")? {
@@ -139,11 +139,11 @@ impl ColumnSearch {
 impl ValueSearch<'_> {
     /// Returns the tables in which no index finds the value, each with its path.
     #[must_use]
-    pub fn unindexed(&self) -> Vec<(&TableName, &str)> {
+    pub fn unindexed(&self) -> Vec<(&TableName, &ColumnPath)> {
         let mut tables = Vec::new();
         for column in &self.search.columns {
             if self.comparison(column).needs_scan(column.is_indexed) {
-                tables.push((&column.table, column.path.as_str()));
+                tables.push((&column.table, &column.path));
             }
         }
         tables
@@ -205,15 +205,15 @@ impl ValueSearch<'_> {
     }
 }
 
-fn column(row: &Row, table: &TableName, path: &str) -> Result<Option<Column>, Error> {
+fn column(row: &Row, table: &TableName, path: &ColumnPath) -> Result<Option<Column>, Error> {
     let Some(type_name) = field::<Option<String>>(row, "type_name")? else { return Ok(None) };
-    let is_column = json_fields::is_column(path);
+    let is_column = path.is_column();
     Ok(Some(Column {
         table: table.clone(),
         table_id: field(row, "oid")?,
         is_partitioned: field(row, "is_partitioned")?,
         relations: field(row, "relations")?,
-        path: path.to_owned(),
+        path: path.clone(),
         type_name: is_column.then_some(type_name),
         is_uuid: is_column && field(row, "is_uuid")?,
         is_indexed: field(row, "is_indexed")?,

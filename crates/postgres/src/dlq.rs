@@ -23,10 +23,12 @@ pub(crate) mod text;
 
 pub use fetch::{Fetched, RowReader};
 pub use store::DlqTable;
+use walpost_core::codes;
 use walpost_core::position::Identity;
-use walpost_core::problem::hint::command;
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 
-use crate::client::error::{Class, Error as SqlError, Phase, needs_operator};
+use crate::client::error::{Class, Error as SqlError, Phase};
 
 /// `undefined_table`, which the server also returns if the schema does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
@@ -38,38 +40,23 @@ const QUERY_CANCELED: &str = "57014";
 const LARGE_ROW: usize = 4 << 20;
 
 /// An error from reading or writing the DLQ table.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum Error {
     /// The source database did not answer, or rejected a statement.
-    #[error("{}", summary(.source))]
     Postgres {
         /// The cause.
-        #[source]
         source: SqlError,
     },
     /// The outbox rows that dead letters reference cannot be read.
-    #[error("[dlq_source_row_unreadable] cannot read the outbox rows that dead letters reference")]
     Rows {
         /// The cause.
-        #[source]
         source: SqlError,
     },
     /// The entries are written, but a failover would lose them.
-    #[error(
-        "[standby_lagging] a database replica in synchronized_standby_slots has not received the dead letters yet; \
-         restore the database replica, or remove its slot from that setting"
-    )]
     StandbyLags,
     /// The DLQ table does not exist.
-    #[error("[dlq_table_missing] the table walpost.dead_letter does not exist")]
     NoTable,
     /// A row is larger than PostgreSQL can store.
-    #[error(
-        "[dlq_entry_too_large] cannot dead-letter insert {} of the transaction that commits at {}: the entry has \
-         {bytes} bytes, more than PostgreSQL can store",
-        .identity.ordinal,
-        .identity.commit_lsn
-    )]
     TooLarge {
         /// The identity of the row.
         identity: Identity,
@@ -77,16 +64,11 @@ pub enum Error {
         bytes: usize,
     },
     /// A row's ordinal does not fit in `bigint`. No real transaction is that large.
-    #[error("[dlq_entry_too_large] cannot dead-letter insert {ordinal} of a transaction: its ordinal is too large")]
     Ordinal {
         /// The ordinal.
         ordinal: u64,
     },
     /// The key of an entry is damaged, so the relay cannot determine which rows to park behind it.
-    #[error(
-        "[dlq_key_damaged] cannot determine which key is parked behind dead letter {id}: its column {field} has an \
-         invalid value"
-    )]
     Keyless {
         /// The id of the entry.
         id: i64,
@@ -94,7 +76,6 @@ pub enum Error {
         field: &'static str,
     },
     /// A stored value is invalid. The message omits the value, because it may be part of the payload.
-    #[error("[dlq_entry_damaged] the column {field} of dead letter {id} has an invalid value")]
     Value {
         /// The id of the entry.
         id: i64,
@@ -103,18 +84,29 @@ pub enum Error {
     },
 }
 
-/// Returns a message that says whether the server was unreachable, timed out, or rejected the statement.
-fn summary(source: &SqlError) -> &'static str {
+walpost_core::error_with_problem!(Error);
+
+/// Returns a problem that says whether the server was unreachable, timed out, or rejected the statement.
+fn summary(source: &SqlError) -> Problem {
     match source.sqlstate() {
-        Some(QUERY_CANCELED) => {
-            "[dlq_query_timeout] a query on walpost.dead_letter timed out or was canceled (pg_locks shows whether \
-             a session locks the table)"
-        }
+        Some(QUERY_CANCELED) => Problem::new(
+            codes::DLQ_QUERY_TIMEOUT,
+            "a query on walpost.dead_letter timed out or was canceled (pg_locks shows whether a session locks the \
+             table)",
+        ),
         Some(_) if matches!(source, SqlError::Server { phase: Phase::Query, .. }) => {
-            "[dlq_query_failed] a query on walpost.dead_letter failed"
+            Problem::new(codes::DLQ_QUERY_FAILED, "a query on walpost.dead_letter failed")
         }
-        _ => "[dlq_unreachable] cannot reach the DLQ in the source database",
+        _ => Problem::new(codes::DLQ_UNREACHABLE, "cannot reach the DLQ in the source database"),
     }
+}
+
+fn damaged_entry_hint(id: i64) -> Hint {
+    Hint::new(
+        "undo the manual change in walpost.dead_letter; to drop the entry instead, so that its row is never \
+               published, run: ",
+    )
+    .walpost(format!("dlq drop --id {id} --yes"))
 }
 
 impl From<SqlError> for Error {
@@ -124,45 +116,77 @@ impl From<SqlError> for Error {
 }
 
 impl Error {
+    /// Returns what failed and why, with the next step if there is one.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        match self {
+            Self::Postgres { source } => summary(source).because(source),
+            Self::Rows { source } => {
+                let what = "cannot read the outbox rows that dead letters reference";
+                Problem::new(codes::DLQ_SOURCE_ROW_UNREADABLE, what).because(source)
+            }
+            Self::StandbyLags => {
+                let what = "a database replica in synchronized_standby_slots has not received the dead letters yet";
+                Problem::new(codes::STANDBY_LAGGING, what)
+                    .hint("restore the database replica, or remove its slot from that setting")
+            }
+            Self::NoTable => Problem::new(codes::DLQ_TABLE_MISSING, "the table walpost.dead_letter does not exist")
+                .hint(Hint::run("init")),
+            Self::TooLarge { identity: Identity { ordinal, commit_lsn, .. }, bytes } => {
+                let what =
+                    format!("cannot dead-letter insert {ordinal} of the transaction that commits at {commit_lsn}");
+                let cause = format!("the entry has {bytes} bytes, more than PostgreSQL can store");
+                let hint = Hint::new(
+                    "raise the limits so that the broker accepts the record (the topic's max.message.bytes, and \
+                     message.max.bytes in sink.kafka); to skip its transaction instead, advance the slot past it with \
+                     pg_replication_slot_advance, then run: ",
+                )
+                .walpost("checkpoint adopt-slot");
+                Problem::new(codes::DLQ_ENTRY_TOO_LARGE, what).cause(cause).hint(hint)
+            }
+            Self::Ordinal { ordinal } => {
+                let what = format!("cannot dead-letter insert {ordinal} of a transaction");
+                Problem::new(codes::DLQ_ENTRY_TOO_LARGE, what).cause("its ordinal is too large")
+            }
+            Self::Keyless { id, field } => {
+                let what = format!("cannot determine which key is parked behind dead letter {id}");
+                let cause = format!("its column {field} has an invalid value");
+                Problem::new(codes::DLQ_KEY_DAMAGED, what).cause(cause).hint(damaged_entry_hint(*id))
+            }
+            Self::Value { id, field } => {
+                let what = format!("the column {field} of dead letter {id} has an invalid value");
+                Problem::new(codes::DLQ_ENTRY_DAMAGED, what).hint(damaged_entry_hint(*id))
+            }
+        }
+    }
+
     /// Classifies the error, which determines whether it is retried.
     #[must_use]
     pub fn class(&self) -> Class {
         match self {
             Self::Postgres { source } | Self::Rows { source } => source.class(),
             Self::StandbyLags => Class::Transient,
-            Self::NoTable => needs_operator!("run: {}", command("init")),
-            Self::TooLarge { .. } => needs_operator!(
-                "raise the limits so that the broker accepts the record (the topic's max.message.bytes, and \
-                 message.max.bytes in sink.kafka); to skip its transaction instead, advance the slot past it with \
-                 pg_replication_slot_advance, then run: {}",
-                command("checkpoint adopt-slot")
-            ),
+            Self::NoTable | Self::TooLarge { .. } | Self::Value { .. } | Self::Keyless { .. } => Class::NeedsOperator,
             Self::Ordinal { .. } => Class::Unforeseen,
-            Self::Value { .. } | Self::Keyless { .. } => needs_operator!(
-                "undo the manual change in walpost.dead_letter, or drop the entry with: {}",
-                command("dlq drop --id ID")
-            ),
         }
+    }
+
+    /// Returns whether the error persists until an operator takes the step in its hint.
+    #[must_use]
+    pub fn needs_operator(&self) -> bool {
+        self.class() == Class::NeedsOperator
+    }
+
+    /// Returns whether the login to PostgreSQL failed.
+    #[must_use]
+    pub fn is_login_failure(&self) -> bool {
+        matches!(self, Self::Postgres { source } | Self::Rows { source } if source.is_login_failure())
     }
 
     /// Whether the error is caused by a damaged entry rather than by the database.
     #[must_use]
     pub fn is_about_content(&self) -> bool {
         matches!(self, Self::Value { .. } | Self::Keyless { .. })
-    }
-
-    /// Returns the next step for an operator, if the error needs one.
-    #[must_use]
-    pub fn remedy(&self) -> Option<String> {
-        match (self, self.class()) {
-            (Self::Value { id, .. } | Self::Keyless { id, .. }, _) => Some(format!(
-                "undo the manual change in walpost.dead_letter; to drop the entry instead, so that its row is never \
-                 published, run: {}",
-                command(&format!("dlq drop --id {id} --yes"))
-            )),
-            (_, Class::NeedsOperator(remedy)) => Some(remedy.to_owned()),
-            _ => None,
-        }
     }
 }
 

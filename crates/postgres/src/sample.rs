@@ -4,7 +4,7 @@ mod values;
 
 pub use values::ValueSearch;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::Problem;
 use walpost_core::table::TableName;
 
 use crate::admin::inspect::Table;
@@ -76,8 +76,8 @@ impl Sampled {
 pub enum Unsampled {
     /// The role lacks the SELECT privilege.
     Denied,
-    /// The server's message, such as that of a timeout.
-    Failed(String),
+    /// The server's error, such as a timeout.
+    Failed(Problem),
 }
 
 /// Returns some columns of the newest rows that match `filter`, the newest first.
@@ -95,7 +95,9 @@ pub async fn newest_rows(
     match sampler.read(shape, order_by).await {
         Ok(rows) => Ok(Ok(rows)),
         Err(error) if error.sqlstate() == Some("42501") => Ok(Err(Unsampled::Denied)),
-        Err(error) if error.sqlstate().is_some() && !session.is_closed() => Ok(Err(Unsampled::Failed(chain(&error)))),
+        Err(error) if error.sqlstate().is_some() && !session.is_closed() => {
+            Ok(Err(Unsampled::Failed(error.problem().without_hint())))
+        }
         Err(error) => Err(error),
     }
 }

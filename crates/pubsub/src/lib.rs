@@ -61,7 +61,8 @@ const KEYS: &[Key] = &[
         is_required: false,
         samples: [r#""https://pubsub.europe-west1.rep.googleapis.com""#, r#""http://127.0.0.1:8085""#],
         doc: &[
-            "Another server for the requests, such as a private endpoint. It takes precedence over `PUBSUB_EMULATOR_HOST`",
+            "Another server for the requests, such as a private endpoint. It takes precedence over \
+             `PUBSUB_EMULATOR_HOST`",
             "and `region`. A URL with `http://` is an emulator, and gets no token.",
         ],
     },

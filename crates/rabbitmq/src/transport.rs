@@ -159,7 +159,9 @@ impl Broker {
                 (kind, if may_show_key { "ACCESS_REFUSED".to_owned() } else { reply_text.into() }, hint)
             }
         };
-        Err(SendError::new(kind, format!("RabbitMQ did not take an event of the topic {topic}: {cause}")).hint(hint))
+        Err(SendError::new(kind, format!("RabbitMQ did not take an event of the topic {topic}"))
+            .cause(cause)
+            .hint(hint))
     }
 }
 

@@ -23,7 +23,8 @@ pub const KIND: Kind = Kind {
         only: &[("message.format", "extended")],
         differences: "walpost writes the fields id, topic, key, value and header:NAME, whereas Debezium Server by \
                       default writes one field whose name is the key. A null key or value has no field. walpost waits \
-                      for fsync, and keeps the order of each key, but not the order across keys. See `walpost man --read redis`.",
+                      for fsync, and keeps the order of each key, but not the order across keys. See `walpost man \
+                      --read redis`.",
     },
     #[cfg(feature = "transport")]
     build: Some(transport::build),
@@ -80,7 +81,8 @@ const KEYS: &[Key] = &[
         is_required: false,
         samples: ["false", "true"],
         doc: &[
-            "Whether an event must be in the append-only files of the primary, and of the replicas if `replicas` is set.",
+            "Whether an event must be in the append-only files of the primary, and of the replicas if `replicas` is \
+             set.",
             "It needs Redis 7.2. Turn it off only for a service without such files.",
         ],
     },

@@ -1,5 +1,6 @@
 //! What a destination implements.
 
+use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,6 @@ use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
-use walpost_core::problem::text::without_separators;
 use walpost_core::util::quotable::is_quotable;
 
 use crate::{Message, Reader, Requests, Subscribers};
@@ -117,7 +117,7 @@ pub struct SendError {
     /// What it means.
     pub kind: ErrorKind,
     /// What happened. It must quote no secret and no payload.
-    pub message: Problem,
+    pub message: Box<Problem>,
 }
 
 impl SendError {
@@ -133,13 +133,14 @@ impl SendError {
             ErrorKind::Unreachable => codes::DESTINATION_UNREACHABLE,
             ErrorKind::Denied => codes::DESTINATION_DENIED,
         };
-        Self { kind, message: Problem::new(code, without_separators(&what.into())) }
+        Self { kind, message: Box::new(Problem::new(code, what)) }
     }
 
     /// Creates the error for a record that the protocol cannot carry.
     #[must_use]
     pub fn unfit(cause: &str) -> Self {
-        Self::new(ErrorKind::Unfit, format!("the destination's protocol cannot carry the record: {cause}"))
+        Self::new(ErrorKind::Unfit, "the destination's protocol cannot carry the record")
+            .cause(cause)
             .hint("correct the row or the configuration")
     }
 
@@ -150,10 +151,16 @@ impl SendError {
         Self::unfit(&format!("{header} {problem}"))
     }
 
+    /// Adds why it failed.
+    #[must_use]
+    pub fn cause(self, cause: impl fmt::Display) -> Self {
+        Self { message: Box::new(self.message.cause(cause)), ..self }
+    }
+
     /// Adds the next step.
     #[must_use]
     pub fn hint(self, hint: impl Into<Hint>) -> Self {
-        Self { message: self.message.hint(hint), ..self }
+        Self { message: Box::new(self.message.hint(hint)), ..self }
     }
 }
 

@@ -8,6 +8,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket, Window};
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
@@ -53,7 +54,7 @@ pub struct KeyOrdered {
     /// At most one task, which connects or probes.
     connecting: JoinSet<Result<Arc<dyn Connection>, SendError>>,
     reconnects: Backoff,
-    outage: Option<String>,
+    outage: Option<Problem>,
     /// A denial before the first delivery. It is fatal unless one of the other open records succeeds.
     denial: Option<SendError>,
     fatal_error: Option<Failure>,
@@ -232,12 +233,12 @@ impl KeyOrdered {
 
     fn lose_connection(&mut self, error: &SendError) {
         self.disconnect();
-        self.outage = Some(error.message.to_string());
+        self.outage = Some(Problem::clone(&error.message));
     }
 
     fn give_up(&mut self, error: &SendError) {
         self.disconnect();
-        self.fatal_error = Some(Failure::new(Class::Configuration, error.message.to_string()));
+        self.fatal_error = Some(Failure::new(Class::Configuration, error.message.clone()));
         self.queues.withdraw_waiting();
     }
 
@@ -295,8 +296,8 @@ impl Sink for KeyOrdered {
         self.fatal_error.clone()
     }
 
-    fn outage(&self) -> Option<&str> {
-        self.outage.as_deref()
+    fn outage(&self) -> Option<&Problem> {
+        self.outage.as_ref()
     }
 
     async fn reset(&mut self) -> Result<(), Failure> {

@@ -5,6 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::options::OptionError;
 use walpost_http::{Network, Proxy, Roots, TlsFiles};
 
@@ -251,11 +253,13 @@ impl Values {
     /// A file would be ignored.
     pub fn check_tls(&self, is_encrypted: bool) -> Result<(), OptionError> {
         if let Some(key) = TLS_KEYS.iter().find(|key| !is_encrypted && self.text(key.name).is_some()) {
-            return Err(OptionError::new(key.name, "[config_conflict] the URL does not use TLS; change its scheme"));
+            let conflict = Problem::new(codes::CONFIG_CONFLICT, "the URL does not use TLS").hint("change its scheme");
+            return Err(OptionError::new(key.name, conflict));
         }
+        let missing = |what| Problem::new(codes::CONFIG_MISSING_KEY, what);
         match (self.text("certificate_file"), self.text("key_file")) {
-            (Some(_), None) => Err(OptionError::new("certificate_file", "[config_missing_key] set key_file too")),
-            (None, Some(_)) => Err(OptionError::new("key_file", "[config_missing_key] set certificate_file too")),
+            (Some(_), None) => Err(OptionError::new("certificate_file", missing("set key_file too"))),
+            (None, Some(_)) => Err(OptionError::new("key_file", missing("set certificate_file too"))),
             _ => Ok(()),
         }
     }

@@ -296,7 +296,8 @@ impl Queues {
     }
 
     fn classify(&mut self, record: &Record, error: SendError, now: Moment) -> Failure {
-        let SendError { kind, mut message } = error;
+        let kind = error.kind;
+        let mut message = *error.message;
         if let ErrorKind::Throttled(pause) = kind {
             self.paused_until = self.paused_until.max(Some(now.after(pause.min(MAX_PAUSE))));
         }
@@ -309,7 +310,7 @@ impl Queues {
             ErrorKind::Ambiguous => match self.history.failed_ambiguously(record, now) {
                 Some(attempts) if attempts >= self.ambiguous_attempts => {
                     let cause = format!("this record has failed {attempts} times while others succeeded");
-                    message = Problem::new(codes::DESTINATION_REJECTED, message.what).cause(cause);
+                    message = Problem::new(codes::DESTINATION_REJECTED, message.message_with_cause()).cause(cause);
                     Class::Row
                 }
                 _ => Class::Sink,
@@ -323,7 +324,10 @@ impl Queues {
                 Class::Sink
             }
         };
-        Failure::new(class, message.to_string())
+        if class == Class::Route {
+            message = message.of_topic(Arc::clone(&record.topic));
+        }
+        Failure::new(class, message)
     }
 }
 
@@ -363,7 +367,7 @@ fn not_sent() -> Problem {
 }
 
 fn withdrawn(tickets: impl Iterator<Item = Ticket>, reason: fn() -> Problem) -> impl Iterator<Item = Delivery> {
-    tickets.map(move |ticket| Delivery { ticket, outcome: Err(Failure::new(Class::Withdrawn, reason().to_string())) })
+    tickets.map(move |ticket| Delivery { ticket, outcome: Err(Failure::new(Class::Withdrawn, reason())) })
 }
 
 #[cfg(test)]

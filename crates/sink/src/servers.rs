@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
+use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::{Problem, Reason};
 use walpost_core::util::options::OptionError;
 use walpost_http::{Dialer, Stream, TlsFiles};
 
@@ -81,11 +83,11 @@ impl Servers {
         Ok(servers)
     }
 
-    fn add(&mut self, url: &str) -> Result<(), String> {
+    fn add(&mut self, url: &str) -> Result<(), Reason> {
         let (login, rest) = url.rsplit_once('@').unwrap_or(("", url));
         let (username, password) = login.split_once(':').unwrap_or((login, ""));
         if rest.contains(['?', '#']) {
-            return Err("a query or a fragment has no effect; use the keys of this section instead".to_owned());
+            return Err("a query or a fragment has no effect; use the keys of this section instead".into());
         }
         let (address, path) = rest.split_once('/').unwrap_or((rest, ""));
         let node = Node::parse(address, self.scheme.port).ok_or("a host or a port is invalid; write HOST:PORT")?;
@@ -192,11 +194,12 @@ fn after_scheme(url: &str, scheme: Scheme) -> Option<&str> {
 }
 
 /// Stores a part of a URL, which must agree with the other URLs and keys.
-fn merge(known: &mut Option<String>, encoded: &str, part: &str) -> Result<(), String> {
+fn merge(known: &mut Option<String>, encoded: &str, part: &str) -> Result<(), Reason> {
     let value = percent_decode_str(encoded).decode_utf8();
     let value = value.map_err(|_| format!("the {part} is not UTF-8 once it is decoded; write % as %25"))?;
     if !value.is_empty() && *known.get_or_insert_with(|| value.to_string()) != value {
-        return Err(format!("[config_conflict] another URL or key has a different {part}; give only one"));
+        let what = format!("another URL or key has a different {part}");
+        return Err(Problem::new(codes::CONFIG_CONFLICT, what).hint("give only one").into());
     }
     Ok(())
 }
@@ -219,7 +222,7 @@ mod tests {
     #[test]
     fn errors_quote_no_part_of_a_url() {
         for url in ["hunter", "a://u:hunter", "a://u:1,hunter@h", "a://h?hunter", "a://h,as://h", "a://h/1,a://h/2"] {
-            assert!(parse(url).is_err_and(|error| !error.reason.contains("hunter")), "{url}");
+            assert!(parse(url).is_err_and(|error| !error.to_string().contains("hunter")), "{url}");
         }
     }
 }

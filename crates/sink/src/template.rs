@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use sha2::{Digest as _, Sha256};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 use walpost_core::router::own_headers::TYPE_HEADER;
 use walpost_core::util::options::OptionError;
@@ -93,10 +95,13 @@ impl Template {
         let template = Self { start, rest, partitions: values.number(PARTITIONS_KEY.name) };
         match (template.has(Placeholder::Partition), template.partitions) {
             (true, 0) => {
-                Err(OptionError::new(option, "[config_missing_key] {partition} needs a number; set partitions"))
+                let reason =
+                    Problem::new(codes::CONFIG_MISSING_KEY, "{partition} needs a number").hint("set partitions");
+                Err(OptionError::new(option, reason))
             }
             (false, 1..) if allowed.contains(&Placeholder::Partition) => {
-                let reason = format!("[config_conflict] this key has no effect; write {{partition}} in {option}");
+                let reason = Problem::new(codes::CONFIG_CONFLICT, "this key has no effect")
+                    .hint(format!("write {{partition}} in {option}"));
                 Err(OptionError::new(PARTITIONS_KEY.name, reason))
             }
             _ => Ok(template),

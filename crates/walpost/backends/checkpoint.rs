@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "kafka")]
 use walpost_core::diagnostics::failure::Class as FailureClass;
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch};
+#[cfg(feature = "kafka")]
+use walpost_core::problem::Problem;
 use walpost_core::wal::startup::{Expected, ServerState, SlotState};
 #[cfg(feature = "kafka")]
 use walpost_kafka::{CheckpointError, CheckpointTopic, ReadError};
@@ -14,7 +14,6 @@ use walpost_postgres::checkpoint::{self, Store, at_slot};
 use walpost_postgres::client::error::Class;
 
 use crate::exit::Exit;
-use crate::telemetry::events;
 
 /// How long to wait for other producers' open transactions before acting on the checkpoint. Nothing reads the
 /// replication stream during this wait, so the stream must be able to survive it.
@@ -35,25 +34,37 @@ pub(crate) enum AnyStore {
 }
 
 /// An error from reading or writing a checkpoint.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub(crate) enum Error {
     /// An error from the table, file or slot store.
-    #[error(transparent)]
-    Own(#[from] checkpoint::Error),
+    Own(checkpoint::Error),
     /// An error from the checkpoint topic.
     #[cfg(feature = "kafka")]
-    #[error(transparent)]
-    Kafka(#[from] CheckpointError),
+    Kafka(CheckpointError),
+}
+
+walpost_core::error_with_problem!(Error);
+
+impl From<checkpoint::Error> for Error {
+    fn from(error: checkpoint::Error) -> Self {
+        Self::Own(error)
+    }
+}
+
+#[cfg(feature = "kafka")]
+impl From<CheckpointError> for Error {
+    fn from(error: CheckpointError) -> Self {
+        Self::Kafka(error)
+    }
 }
 
 impl Error {
-    /// Returns what the operator must do, or `None` if a retry can help.
-    #[must_use]
-    pub(crate) fn remedy(&self) -> Option<String> {
+    /// Returns the problem.
+    pub(crate) fn problem(&self) -> Problem {
         match self {
-            Self::Own(error) => error.remedy().map(str::to_owned),
+            Self::Own(error) => error.problem(),
             #[cfg(feature = "kafka")]
-            Self::Kafka(error) => error.remedy(),
+            Self::Kafka(error) => error.problem(),
         }
     }
 
@@ -72,7 +83,7 @@ impl Error {
         match self {
             Self::Own(error) => error.class().is_retried(),
             #[cfg(feature = "kafka")]
-            Self::Kafka(error) => error.remedy().is_none(),
+            Self::Kafka(error) => !error.needs_operator(),
         }
     }
 
@@ -124,18 +135,6 @@ impl Error {
             Self::Kafka(_) => Exit::CheckpointRefused,
         }
     }
-
-    /// Returns the message, including its causes.
-    #[must_use]
-    pub(crate) fn message(&self) -> String {
-        chain(self)
-    }
-
-    /// Returns the message followed by the remedy, if there is one.
-    #[must_use]
-    pub(crate) fn with_remedy(&self) -> String {
-        events::with_remedy(&self.message(), self.remedy().as_deref())
-    }
 }
 
 impl AnyStore {
@@ -167,14 +166,14 @@ impl AnyStore {
     ///
     /// # Errors
     /// Fails if the store cannot be read.
-    pub(crate) async fn peek(&mut self) -> Result<(Option<Checkpoint>, Option<String>), Error> {
+    pub(crate) async fn peek(&mut self) -> Result<(Option<Checkpoint>, Option<Problem>), Error> {
         let warning = match self.await_open_transactions(PEEK_TIMEOUT).await {
             Ok(()) => None,
             #[cfg(feature = "kafka")]
-            Err(error @ Error::Kafka(CheckpointError::Read(ReadError::Hidden { .. }))) => Some(format!(
-                "[checkpoint_maybe_stale] a newer checkpoint may exist but is not visible yet: {}",
-                error.message()
-            )),
+            Err(error @ Error::Kafka(CheckpointError::Read(ReadError::Hidden { .. }))) => {
+                let what = "a newer checkpoint may exist but is not visible yet";
+                Some(Problem::new(walpost_core::codes::CHECKPOINT_MAYBE_STALE, what).because(error))
+            }
             Err(error) => return Err(error),
         };
         Ok((self.load().await?, warning))
@@ -295,6 +294,7 @@ impl Checkpoints for AnyStore {
 #[cfg(test)]
 mod tests {
     use std::io::ErrorKind;
+    use walpost_core::codes;
 
     #[cfg(feature = "kafka")]
     use walpost_core::diagnostics::failure::Failure;
@@ -397,8 +397,20 @@ mod tests {
                 CheckpointError::Read(ReadError::Unreachable { servers: "h:1".to_owned(), reason: "r".to_owned() }),
                 Exit::Unreachable,
             ),
-            (CheckpointError::Write(Failure::new(FailureClass::Sink, "unreachable")), Exit::Unreachable),
-            (CheckpointError::Write(Failure::new(FailureClass::Configuration, "no right")), Exit::SinkRefused),
+            (
+                CheckpointError::Write(Failure::new(
+                    FailureClass::Sink,
+                    Problem::new(codes::SINK_UNREACHABLE, "unreachable"),
+                )),
+                Exit::Unreachable,
+            ),
+            (
+                CheckpointError::Write(Failure::new(
+                    FailureClass::Configuration,
+                    Problem::new(codes::UNEXPECTED, "no ACL"),
+                )),
+                Exit::SinkRefused,
+            ),
             (CheckpointError::Read(ReadError::Missing { topic: topic() }), Exit::SinkRefused),
             (CheckpointError::Read(ReadError::Forbidden { topic: topic() }), Exit::SinkRefused),
             (
@@ -439,7 +451,14 @@ mod tests {
                 true,
             ),
             (CheckpointError::Read(ReadError::Deadline { topic: topic() }), true, true),
-            (CheckpointError::Write(Failure::new(FailureClass::Configuration, "no right")), false, false),
+            (
+                CheckpointError::Write(Failure::new(
+                    FailureClass::Configuration,
+                    Problem::new(codes::UNEXPECTED, "no ACL"),
+                )),
+                false,
+                false,
+            ),
             (CheckpointError::NewerFormat { found: 9 }, false, false),
         ] {
             let error = Error::from(error);

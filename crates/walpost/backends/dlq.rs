@@ -3,13 +3,15 @@
 //! If a dead letter stores only a reference to its row, a replay reads the row from the outbox table. This depends on
 //! the entry, not on whether the current configuration stores references.
 
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::codes;
 use walpost_core::dlq::deferral::Deferral;
 use walpost_core::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request, TableNames,
 };
 use walpost_core::port::DeadLetters;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::{self, Outbox, Outboxes};
 #[cfg(feature = "kafka")]
 use walpost_kafka::{DlqCache, DlqError, DlqTopic, ReadError};
@@ -25,7 +27,6 @@ use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 use crate::backends::sink::{SelectedSink, Transactional};
 use crate::config::settings::{self, Settings};
 use crate::exit::{CommandError, Exit};
-use crate::telemetry::events;
 
 /// The number of bytes of source rows after which a batch of marked entries is returned.
 const FETCHED_BYTES: usize = 16 << 20;
@@ -75,25 +76,46 @@ impl AnyDlqCache {
 }
 
 /// An error from reading or writing dead letters.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub(crate) enum Error {
     /// An error from the DLQ table.
-    #[error(transparent)]
-    Table(#[from] dlq::Error),
+    Table(dlq::Error),
     /// An error from the DLQ topic.
     #[cfg(feature = "kafka")]
-    #[error(transparent)]
-    Topic(#[from] DlqError),
+    Topic(DlqError),
+}
+
+walpost_core::error_with_problem!(Error);
+
+impl From<dlq::Error> for Error {
+    fn from(error: dlq::Error) -> Self {
+        Self::Table(error)
+    }
+}
+
+#[cfg(feature = "kafka")]
+impl From<DlqError> for Error {
+    fn from(error: DlqError) -> Self {
+        Self::Topic(error)
+    }
 }
 
 impl Error {
-    /// Returns what the operator must do, or `None` if a retry can help.
-    #[must_use]
-    pub(crate) fn remedy(&self) -> Option<String> {
+    /// Returns the problem.
+    pub(crate) fn problem(&self) -> Problem {
         match self {
-            Self::Table(error) => error.remedy(),
+            Self::Table(error) => error.problem(),
             #[cfg(feature = "kafka")]
-            Self::Topic(error) => error.remedy(),
+            Self::Topic(error) => error.problem(),
+        }
+    }
+
+    /// Returns whether no retry can succeed until an operator has acted.
+    pub(crate) fn needs_operator(&self) -> bool {
+        match self {
+            Self::Table(error) => matches!(error.class(), Class::NeedsOperator) || error.is_about_content(),
+            #[cfg(feature = "kafka")]
+            Self::Topic(error) => error.needs_operator(),
         }
     }
 
@@ -146,23 +168,11 @@ impl Error {
             Self::Topic(_) => Exit::SinkRefused,
         }
     }
-
-    /// Returns the message, including its causes.
-    #[must_use]
-    pub(crate) fn message(&self) -> String {
-        chain(self)
-    }
-
-    /// Returns the message followed by the remedy, if there is one.
-    #[must_use]
-    pub(crate) fn with_remedy(&self) -> String {
-        events::with_remedy(&self.message(), self.remedy().as_deref())
-    }
 }
 
 impl From<Error> for CommandError {
     fn from(error: Error) -> Self {
-        Self::with_message(error.exit(), error.with_remedy())
+        Self::new(error.exit(), error)
     }
 }
 
@@ -332,17 +342,17 @@ impl AnyDlq {
 
     /// Reads a row of which the dead letter has a copy. `None` means that the stored copy is sent.
     async fn fetch_current(&mut self, id: i64, entry: &DeadLetter) -> Result<Option<Fetched>, Error> {
-        let cause = match self.rows.fetch_current(entry, id_column(&self.outboxes, entry)).await? {
+        let unreadable = Problem::new(codes::DLQ_SOURCE_ROW_UNREADABLE, "--changed cannot read the current row");
+        let problem = match self.rows.fetch_current(entry, id_column(&self.outboxes, entry)).await? {
             Some(Ok(row)) => return Ok(Some(Ok(row))),
             // A replay includes the parked rows, which the application may have deleted as usual.
             None if entry.cause == Cause::Parked => return Ok(None),
-            None => format!("it is no longer in {}", entry.table),
-            Some(Err(cause)) => cause,
+            None => unreadable.cause(format!("it is no longer in {}", entry.table)),
+            Some(Err(cause)) => unreadable.because(cause),
         };
-        Ok(Some(Err(format!(
-            "[dlq_source_row_unreadable] --changed cannot read the current row: {cause}; to send the stored copy, \
-             run: walpost dlq replay --id {id}"
-        ))))
+        Ok(Some(
+            Err(problem.hint(Hint::new("to send the stored copy, run: ").walpost(format!("dlq replay --id {id}")))),
+        ))
     }
 }
 
@@ -391,12 +401,12 @@ fn reject_if_changed(marked: &Marked, fetched: Fetched) -> Fetched {
 }
 
 /// Returns the error message for a dead letter whose source row has changed.
-pub(crate) fn changed(id: i64, entry: &DeadLetter) -> String {
-    format!(
-        "[dlq_source_row_changed] the source row in {} has changed since it was dead-lettered; to send the current \
-         row, run: walpost dlq replay --id {id} --changed",
-        entry.table
+pub(crate) fn changed(id: i64, entry: &DeadLetter) -> Problem {
+    Problem::new(
+        codes::DLQ_SOURCE_ROW_CHANGED,
+        format!("the source row in {} has changed since it was dead-lettered", entry.table),
     )
+    .hint(Hint::new("to send the current row, run: ").walpost(format!("dlq replay --id {id} --changed")))
 }
 
 impl Store {

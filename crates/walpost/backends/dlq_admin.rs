@@ -3,6 +3,7 @@
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, Unreadable};
 use walpost_core::position::Identity;
+use walpost_core::problem::Problem;
 
 #[cfg(feature = "kafka")]
 use walpost_kafka::DlqAdmin as Topic;
@@ -41,7 +42,7 @@ impl AnyDlqAdmin {
     }
 
     /// Returns warnings about records that a listing omits, because they cannot be parsed or are not visible yet.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<Problem> {
         match self {
             Self::Table(_) => Vec::new(),
             #[cfg(feature = "kafka")]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::sync::OnceCell;
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
@@ -79,7 +79,7 @@ pub(crate) struct Position {
     pub(crate) server: ServerState,
     pub(crate) stored: Result<Option<Checkpoint>, checkpoint::Error>,
     /// Why a newer checkpoint than `stored` may exist.
-    pub(crate) stale_warning: Option<String>,
+    pub(crate) stale_warning: Option<Problem>,
     /// What a relay would find once the slot is free, or `None` if the checkpoint cannot be read.
     pub(crate) start: Option<StartState>,
 }
@@ -196,7 +196,7 @@ impl Context {
     fn is_checked(&self, table: &TableName) -> bool {
         let Some(findings) = &self.rechecked else { return true };
         let name = table.to_string();
-        findings.iter().any(|finding| finding.subject.contains(&name) || finding.message.contains(&name))
+        findings.iter().any(|finding| finding.subject.contains(&name) || finding.what.contains(&name))
     }
 
     /// Returns the publications, as far as they concern the outboxes that name a table.
@@ -256,8 +256,8 @@ impl Context {
         let attempt = async { Trial::run(self.sql().await?, self.expanded().await?).await };
         let or_warning = async {
             attempt.await.unwrap_or_else(|error| {
-                let message = format!("no rows were tried: {}", chain(&error));
-                Trial::failed(Finding::warning(codes::ROWS_NOT_TRIED, "source.url", message, "try again"))
+                let warning = Finding::warning(codes::ROWS_NOT_TRIED, "source.url", "no rows were tried", "try again");
+                Trial::failed(warning.because(&error))
             })
         };
         self.trial.get_or_init(|| or_warning).await

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::dlq::Inventory;
 use walpost_core::dlq::admin::{Filter, Listed, State};
 use walpost_core::dlq::counts::DlqCounts;
 use walpost_core::port::DeadLetters as _;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::Reason;
@@ -36,23 +37,25 @@ pub(crate) enum DlqStatus {
     NoTable,
     /// The counts of open dead letters.
     Open(Tally),
-    /// The DLQ cannot be read, for this reason.
-    Unreadable(String),
+    /// The DLQ cannot be read.
+    Unreadable(Problem),
 }
 
 impl DlqStatus {
     pub(super) async fn read(sql: &sql::Session, settings: &Settings) -> Self {
+        let unreadable = Problem::new(codes::DLQ_UNREADABLE, "cannot read the DLQ");
         match settings.dead_letter().store() {
             DlqStoreKind::Postgres => match tally(sql, settings.name()).await {
                 Ok(tally) => Self::Open(tally),
                 Err(Error::NoTable) => Self::NoTable,
-                Err(error) => Self::Unreadable(chain(&error)),
+                Err(error) => Self::Unreadable(unreadable.because(error)),
             },
             DlqStoreKind::Kafka(_) => match timeout(BROKER_TIMEOUT, query_topic(settings)).await {
                 Ok(Ok(tally)) => Self::Open(tally),
-                Ok(Err(error)) => Self::Unreadable(error.with_remedy()),
+                Ok(Err(error)) => Self::Unreadable(unreadable.because(error)),
                 Err(_) => {
-                    Self::Unreadable(format!("the brokers did not respond within {} s", BROKER_TIMEOUT.as_secs()))
+                    let cause = format!("the brokers did not respond within {} s", BROKER_TIMEOUT.as_secs());
+                    Self::Unreadable(unreadable.cause(cause))
                 }
             },
         }
@@ -112,9 +115,7 @@ pub(super) async fn health(context: &Context) -> Checked {
     Ok(Vec::from_iter(match context.dlq().await? {
         DlqStatus::NoTable => None,
         DlqStatus::Open(tally) => flood_finding(&tally.summary, dead_letter.policy().flood_limit),
-        DlqStatus::Unreadable(reason) => {
-            Some(Finding::error(codes::DLQ_UNREADABLE, "dead_letter", "cannot read the DLQ", "").because(reason))
-        }
+        DlqStatus::Unreadable(problem) => Some(Finding::of(Severity::Error, "dead_letter", problem)),
     }))
 }
 
@@ -140,7 +141,7 @@ mod tests {
         for (limit, is_full) in [(1, true), (2, true), (3, false), (5, false)] {
             let finding = flood_finding(&summary, limit);
             assert_eq!(finding.is_some(), is_full, "{limit}: {finding:?}");
-            assert!(finding.is_none_or(|finding| finding.message.ends_with(&format!("flood_limit is {limit}"))));
+            assert!(finding.is_none_or(|finding| finding.what.ends_with(&format!("flood_limit is {limit}"))));
         }
     }
 }

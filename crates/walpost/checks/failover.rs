@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::fill::{self, CommitTimes, Effect, Facts, TableFacts};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::standby::{self, AbsentStandby, Server, SlotCopy};
 use walpost_postgres::client::sql;
@@ -111,7 +109,7 @@ pub(super) async fn forecast(context: &Context) -> Checked {
         return Ok(Vec::new());
     }
     let notes = try_forecast(context).await;
-    Ok(notes.unwrap_or_else(|error| vec![Finding::of(Severity::Note, "source.url", unknown(&chain(&error)))]))
+    Ok(notes.unwrap_or_else(|error| vec![Finding::of(Severity::Note, "source.url", unknown().because(error))]))
 }
 
 async fn try_forecast(context: &Context) -> Checked {
@@ -121,7 +119,7 @@ async fn try_forecast(context: &Context) -> Checked {
     for (host, found) in standbys(context).await? {
         let outcome = match found {
             Ok(standby) => outcome_on(context, standby, primary).await?,
-            Err(reason) => unknown(&reason),
+            Err(reason) => unknown().cause(reason),
         };
         match outcomes.iter_mut().find(|(known, _)| *known == outcome) {
             Some((_, hosts)) => hosts.push(host),
@@ -130,9 +128,9 @@ async fn try_forecast(context: &Context) -> Checked {
     }
     if outcomes.is_empty() {
         let outcome = match source.is_for_standbys() {
-            true => unknown(
-                "source.url lists no database replica; list them all, so that walpost can look for the slot there",
-            ),
+            true => unknown()
+                .cause("source.url lists no database replica")
+                .hint("list them all, so that walpost can look for the slot there"),
             false => without_slot(context, primary.tracks_commits).await?,
         };
         return Ok(vec![Finding::of(Severity::Note, "failover", outcome)]);
@@ -161,7 +159,7 @@ pub(crate) async fn standbys(context: &Context) -> Result<Vec<(String, Result<Se
             Ok(server) if !server.is_standby => Err("it is not a database replica".to_owned()),
             Ok(server) => Ok(server),
             // Its hint could be to start a former primary.
-            Err(error) => Err(without_code_and_hint(&chain(&error))),
+            Err(error) => Err(error.problem().without_hint().without_code()),
         };
         standbys.push((endpoint.to_string(), found));
     }
@@ -179,10 +177,9 @@ async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Resu
             return Ok(Problem::new(codes::FAILOVER_KEEPS_SLOT, outcome));
         }
         SlotCopy::Unmanaged => {
-            return Ok(unknown(
-                "it has a slot of this name that PostgreSQL does not synchronize; unless Patroni or an extension \
-                 maintains that slot, it is left from an earlier failover and retains WAL, so drop it there",
-            ));
+            let hint = "unless Patroni or an extension maintains that slot, it is left from an earlier failover and \
+                        retains WAL, so drop it there";
+            return Ok(unknown().cause("it has a slot of this name that PostgreSQL does not synchronize").hint(hint));
         }
         SlotCopy::Pending => "its copy of the slot becomes ready once the relay has published some events",
         SlotCopy::None if context.configured.source().is_for_standbys() => {
@@ -225,10 +222,6 @@ async fn without_slot(context: &Context, tracks_commits: bool) -> Result<Problem
     })
 }
 
-fn without_code_and_hint(error: &str) -> String {
-    Problem { hint: Hint::default(), ..Problem::parse(codes::POSTGRES_REFUSED, error) }.without_code()
-}
-
-fn unknown(reason: &str) -> Problem {
-    Finding::note(codes::FAILOVER_UNKNOWN, "", "cannot tell what a failover would do", "").because(reason).into()
+fn unknown() -> Problem {
+    Problem::new(codes::FAILOVER_UNKNOWN, "cannot tell what a failover would do")
 }

@@ -85,7 +85,7 @@ async fn idle_slot(context: &Context) -> Result<SlotCondition, PostgresError> {
     Ok(unreadable_slot(context)
         .await?
         .pop()
-        .map_or(SlotCondition::Idle, |finding| SlotCondition::Unusable(finding.hint)))
+        .map_or(SlotCondition::Idle, |finding| SlotCondition::Unusable(finding.problem.hint)))
 }
 
 pub(crate) async fn unreadable_slot(context: &Context) -> Checked {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use walpost_core::codes;
 use walpost_core::delivery::throttle::RateLimit;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::poll::BUCKETS;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
@@ -14,7 +15,6 @@ use walpost_postgres::poll::hazards;
 use walpost_postgres::poll::join::records_settings;
 use walpost_postgres::poll::progress::{StuckRow, stuck_row};
 use walpost_postgres::poll::removals::recorded_removals;
-use walpost_postgres::poll::waiting::RetryReason;
 
 use super::{Checked, Context, User};
 use crate::operations::checking::schema_check::local_time;
@@ -71,10 +71,7 @@ pub(super) async fn instances(context: &Context) -> Checked {
     if records_settings(sql).await?
         && let Some(conflict) = polled.shared_settings(&table).conflict(sql, &table).await?
     {
-        findings.push(
-            Finding::parse(codes::POLL_SETTINGS_DIFFER, subject(polled), &polled::describe(&conflict))
-                .also(polled::STOP_ALL),
-        );
+        findings.push(Finding::of(Severity::Error, subject(polled), polled::conflict_problem(&conflict)));
     }
     let differences = polled.differences(sql, &table).await?.into_iter().map(|(_, finding)| finding);
     let mut difference = differences.max_by_key(|finding| finding.severity);
@@ -125,7 +122,8 @@ pub(super) async fn retrying_rows(context: &Context) -> Checked {
     if !summary.map_or(!reasons.is_empty(), |summary| summary.retrying > 0) {
         return Ok(Vec::new());
     }
-    let outbox = subject(context.polled()?);
+    let polled = context.polled()?;
+    let outbox = subject(polled);
     let retrying = |subject: String| {
         let message = "the relay is retrying events that it cannot publish yet";
         Finding::error(codes::POLL_ROWS_RETRYING, subject, message, list_hint())
@@ -134,12 +132,13 @@ pub(super) async fn retrying_rows(context: &Context) -> Checked {
         return Ok(vec![retrying(outbox)]);
     }
     let mut findings: Vec<Finding> = Vec::new();
-    for RetryReason { route, reason } in reasons {
-        let mut subject = route.map_or_else(|| outbox.clone(), |route| format!("{outbox}, route {route:?}"));
+    for reason in reasons {
+        let cause = closed_route::with_command(polled.settings, polled.retry_problem(&reason));
+        let mut subject = reason.route.map_or_else(|| outbox.clone(), |route| format!("{outbox}, route {route:?}"));
         while findings.iter().any(|finding| finding.subject == subject) {
             subject += " (also)";
         }
-        findings.push(closed_route::explain(retrying(subject), &reason, "the events then go out by themselves"));
+        findings.push(closed_route::explain(retrying(subject), &cause, "the events then go out by themselves"));
     }
     Ok(findings)
 }

@@ -2,7 +2,7 @@
 
 use futures_util::future::try_join_all;
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::dlq::OnBadRow;
 use walpost_core::fill::Deleted;
 use walpost_core::problem::finding::Finding;
@@ -13,7 +13,7 @@ use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::admin::table_costs::table_costs;
 use walpost_postgres::admin::writers::roles_with_asynchronous_commits;
 use walpost_postgres::admin::{old_rows, repair};
-use walpost_postgres::json_fields::column_path;
+use walpost_postgres::json_fields::ColumnPath;
 use walpost_postgres::sample::ValueSearch;
 
 use super::{Checked, Context, User, is_error};
@@ -79,8 +79,8 @@ pub(super) async fn event_times(context: &Context) -> Checked {
             continue;
         };
         let message = format!(
-            "prune, replay, reconcile and a fill go by the record's timestamp, \"{event_time}\", so they treat a new row \
-             with an earlier value as an old one"
+            "prune, replay, reconcile and a fill go by the record's timestamp, \"{event_time}\", so they treat \
+                     a new row with an earlier value as an old one"
         );
         let hint = format!("set time_column = {insert_time:?} in [[outbox]], or {event_time:?} if you mean that");
         let section = context.configured.pattern_of(&outbox.table).unwrap_or(outbox);
@@ -114,7 +114,7 @@ pub(super) async fn filters(context: &Context) -> Checked {
         for filter in &outbox.router.mapping().filters {
             let sql = context.sql().await?;
             let name = &filter.name;
-            let path = column_path(&outbox.router, name);
+            let path = ColumnPath::of(&outbox.router, name);
             let search = ValueSearch { table: &outbox.table, path: &path, pages: context.page_limit() };
             let others = switch::other_profiles(sql, &context.configured).await?;
             let claimed = Profile::included_by_all(&others, &outbox.table, filter);

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use walpost_core::codes;
 use walpost_core::codes::Code;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::text::leading_code;
 use walpost_core::router::Target;
 use walpost_postgres::admin::functions::denied_functions;
 
@@ -22,6 +22,9 @@ use crate::registry::{FetchError, PLACEHOLDER_SUBJECT};
 
 /// The SQLSTATE `too_many_connections`.
 const TOO_MANY_CONNECTIONS: &str = "53300";
+
+/// The codes with which a destination refuses an event.
+const REFUSALS: [Code; 3] = [codes::DESTINATION_FAILED, codes::DESTINATION_ROUTE_CLOSED, codes::DESTINATION_DENIED];
 
 pub(super) async fn replication_login(context: &Context) -> Checked {
     let refusal = context.inspection().await?.replication_refused.as_ref();
@@ -60,15 +63,12 @@ pub(super) async fn constant_headers(context: &Context) -> Checked {
 pub(super) async fn refused_events(context: &Context) -> Checked {
     let mut findings: Vec<Finding> = Vec::new();
     for reason in endpoint::query(&context.configured).await.reasons() {
-        let is_refusal = |code: &Code| {
-            [codes::DESTINATION_FAILED, codes::DESTINATION_ROUTE_CLOSED, codes::DESTINATION_DENIED].contains(code)
-        };
-        let cause = reason.cause.as_deref().unwrap_or_default();
-        if let Some(code) = reason.codes_of_cause().find(is_refusal)
-            && findings.iter().all(|known| known.code != code)
+        if let Some(refusal) = reason.causes().find(|cause| REFUSALS.contains(&cause.code))
+            && findings.iter().all(|known| known.code != refusal.code)
         {
-            let finding = Finding::error(code, "sink", "the running relay cannot deliver", reason.hint.clone());
-            findings.push(finding.cause(leading_code(cause).1));
+            // The finding has the refusal's code, so its cause does not repeat that.
+            let finding = Finding::error(refusal.code, "sink", "the running relay cannot deliver", reason.hint.clone());
+            findings.push(finding.cause(refusal.without_code()));
         }
     }
     Ok(findings)
@@ -77,15 +77,15 @@ pub(super) async fn refused_events(context: &Context) -> Checked {
 pub(super) async fn broker_login(context: &Context) -> Checked {
     let login = match context.configured.sink() {
         Sink::Destination(destination) => {
-            sink_check::connect(destination).await.map(drop).map_err(|error| error.message.to_string())
+            sink_check::connect(destination).await.map(drop).map_err(|error| error.message)
         }
         Sink::Stdout | Sink::Null => Ok(()),
         #[cfg(feature = "kafka")]
-        Sink::Kafka(kafka) => walpost_kafka::check::log_in(kafka).await,
+        Sink::Kafka(kafka) => walpost_kafka::check::log_in(kafka).await.map_err(Box::new),
         #[cfg(not(feature = "kafka"))]
         Sink::Kafka(never) => match *never {},
     };
-    Ok(Vec::from_iter(login.err().map(|reason| Finding::parse(codes::SINK_REFUSED, "sink", &reason))))
+    Ok(Vec::from_iter(login.err().map(|problem| Finding::of(Severity::Error, "sink", problem))))
 }
 
 /// Checks the sink, the topics of the rows that were tried, and those whose names do not depend on a row.
@@ -173,9 +173,7 @@ pub(super) async fn registries(context: &Context) -> Checked {
         match encoding.schemas().probe(subject.as_deref().unwrap_or(PLACEHOLDER_SUBJECT)).await {
             Ok(()) => {}
             Err(FetchError::Missing(_) | FetchError::Forbidden(_)) if subject.is_none() => {}
-            Err(error) => {
-                findings.push(Finding::parse(codes::REGISTRY_UNAVAILABLE, "outbox.registry", &error.to_string()));
-            }
+            Err(error) => findings.push(Finding::of(Severity::Error, "outbox.registry", error)),
         }
     }
     Ok(findings)

@@ -1,7 +1,7 @@
 //! Checks what `init` creates, and who can use it.
 
 use walpost_core::codes::Code;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::position::Checkpoint;
 use walpost_core::problem::finding::Finding;
 use walpost_core::table::TableName;
@@ -88,7 +88,7 @@ pub(super) async fn merge_missing(context: &Context, findings: &mut Vec<Finding>
     if let Some(finding) = findings.iter_mut().find(|finding| finding.code == kept)
         && !others.is_empty()
     {
-        finding.message += &format!(" (also missing: {})", others.join(", "));
+        finding.what += &format!(" (also missing: {})", others.join(", "));
     }
     Ok(())
 }

@@ -2,7 +2,8 @@
 
 use indicatif::{HumanBytes, HumanDuration};
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::wal::recovery::Recovery;
@@ -15,6 +16,7 @@ use walpost_postgres::wal::slot::two_phase_finding;
 
 use super::{Checked, Context};
 use crate::config::settings::Store;
+use crate::operations::error::start_problem;
 use crate::operations::recovering::lost_slot::unfinished;
 use crate::telemetry::guard::Assessment;
 
@@ -41,10 +43,7 @@ pub(super) async fn start(context: &Context) -> Checked {
         }
     }
     if let Err(error) = &position.stored {
-        let remedy = error.remedy().unwrap_or_else(|| "try again".to_owned());
-        return Ok(vec![
-            Finding::parse(codes::CHECKPOINT_REFUSED, "checkpoint.store", &error.message()).also(Hint::parse(&remedy)),
-        ]);
+        return Ok(vec![super::failed_request("checkpoint.store", error.problem())]);
     }
     // The relay waits for a busy slot.
     let is_refusal = |state: &&StartState| state.start().is_none() && !matches!(state, StartState::SlotBusy { .. });
@@ -56,26 +55,23 @@ pub(super) async fn start(context: &Context) -> Checked {
     if unfinished::recovery(context.sql().await?, &context.configured, &position.server, state, stored).await?
         == Recovery::Fill
     {
-        return Ok(vec![refusal(state, Hint::new(unfinished::RELAY_FILLS))]);
+        return Ok(vec![refusal(state).hint(unfinished::RELAY_FILLS)]);
     }
-    let mut remedy = hint_of(state);
+    let mut finding = refusal(state);
     if inspection.slot.is_none() {
-        remedy = checks::meant_or(source.slot().as_str(), &inspection.slot_names, "source.slot", remedy);
+        let remedy = finding.hint.clone();
+        finding.hint = checks::meant_or(source.slot().as_str(), &inspection.slot_names, "source.slot", remedy);
     }
-    Ok(vec![refusal(state, remedy)])
+    Ok(vec![finding])
 }
 
-fn refusal(state: &StartState, hint: Hint) -> Finding {
+fn refusal(state: &StartState) -> Finding {
     let subject = if matches!(state, StartState::InRecovery) { "source.url" } else { "source.slot" };
-    Finding::parse(codes::SLOT_UNUSABLE, subject, &state.message()).also(hint)
+    Finding::of(Severity::Error, subject, start_problem(state))
 }
 
-fn hint_of(state: &StartState) -> Hint {
-    Hint::parse(&state.remedy().unwrap_or_default())
-}
-
-fn maybe_stale(warning: &str) -> Finding {
-    Finding::parse(codes::CHECKPOINT_MAYBE_STALE, "checkpoint.store", warning).also("try again")
+fn maybe_stale(warning: &Problem) -> Finding {
+    Finding::of(Severity::Error, "checkpoint.store", warning).also("try again")
 }
 
 fn missing_table(role: &Role) -> Vec<Finding> {
@@ -99,9 +95,9 @@ pub(super) async fn health(context: &Context) -> Checked {
     let position = context.position().await?;
     let usage = &position.usage;
     let mut findings = Vec::new();
-    findings.extend(position.stale_warning.as_ref().map(|warning| maybe_stale(warning)));
+    findings.extend(position.stale_warning.as_ref().map(maybe_stale));
     if let Some(state @ StartState::SlotBusy { .. }) = &position.start {
-        findings.push(refusal(state, hint_of(state)));
+        findings.push(refusal(state));
     }
     findings.extend(Assessment::of_slot(context.configured.guard(), usage).and_then(|assessment| assessment.error()));
     Ok(findings)
@@ -147,11 +143,13 @@ pub(super) async fn retained_wal(context: &Context) -> Checked {
     let may_be_held = pressure != Pressure::None && confirmed > usage.unconfirmed().unwrap_or_default();
     let mut writer = None;
     if usage.slot.is_some() && (may_be_held || is_old || confirmed >= MUCH_WAL_BYTES) {
-        writer = writer_holding_slot(context.sql().await?, &usage).await?.as_ref().map(writer_finding);
+        writer = writer_holding_slot(context.sql().await?, &usage).await?.as_ref().map(writer_problem);
     }
     let remedy = "see `walpost man --read runbook#wal-grows`";
     let finding = match pressure {
-        Pressure::None => return Ok(Vec::from_iter(writer)),
+        Pressure::None => {
+            return Ok(Vec::from_iter(writer.map(|writer| Finding::of(Severity::Warning, "source.slot", writer))));
+        }
         Pressure::Unreserved => {
             let message = "the slot is about to be invalidated: PostgreSQL may remove WAL that the slot needs at the \
                            server's next checkpoint";
@@ -167,12 +165,12 @@ pub(super) async fn retained_wal(context: &Context) -> Checked {
         }
     };
     Ok(vec![match writer {
-        Some(Finding { code, message, hint, .. }) => Finding { hint, ..finding }.cause(format!("{code} {message}")),
+        Some(writer) => finding.because(writer),
         None => finding,
     }])
 }
 
-fn writer_finding(writer: &Writer) -> Finding {
+fn writer_problem(writer: &Writer) -> Problem {
     let age = writer.age.map(|age| format!(" for {}", HumanDuration(age))).unwrap_or_default();
     let (transaction, hint) = match writer.pid {
         Some(pid) => {
@@ -185,7 +183,7 @@ fn writer_finding(writer: &Writer) -> Finding {
         }
     };
     let message = format!("{transaction} has kept the slot from releasing WAL{age}");
-    Finding::warning(codes::TRANSACTION_RETAINS_WAL, "source.slot", message, hint)
+    Problem::new(codes::TRANSACTION_RETAINS_WAL, message).hint(hint)
 }
 
 pub(super) async fn two_phase(context: &Context) -> Checked {

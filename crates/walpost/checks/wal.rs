@@ -1,10 +1,11 @@
 //! Checks the server, the publications and the outbox tables of WAL mode.
 
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
+use walpost_postgres::admin::checks::SlotCondition;
 use walpost_postgres::admin::repair::{self, TracksCommits};
 use walpost_postgres::admin::{checks, inspect, patroni};
 
@@ -19,6 +20,7 @@ use crate::operations::rows::coverage;
 use crate::operations::rows::tables::time_column;
 use crate::operations::setting_up::older_rows;
 use crate::operations::setting_up::patterns;
+use crate::operations::setting_up::setup::slot_condition;
 
 /// The preflight errors about what the relay stores, which stop its first stream.
 const STORAGE_ERRORS: [Code; 5] = [
@@ -44,12 +46,17 @@ pub(super) async fn unpublished_outbox(context: &Context) -> Checked {
     let subject = factory::subject(&context.configured);
     let missing = inspect::missing_tables(context.sql().await?, &subject.outboxes).await?;
     let mut is_prepared = added_outboxes::awaited(context.sql().await?, &context.configured).await?.is_empty();
+    let mut slot = SlotCondition::Usable;
     if context.user == User::Status {
         let position = context.position().await?;
         is_prepared &= position.usage.slot.is_some() || matches!(position.stored, Ok(Some(_)));
+        slot = position.start.as_ref().map_or(slot, slot_condition);
     }
-    let check = if is_prepared { checks::unpublished_outbox } else { checks::unprepared };
-    Ok(Vec::from_iter(check(context.publications().await?, &missing, &subject)))
+    let publications = context.publications().await?;
+    if !is_prepared {
+        return Ok(Vec::from_iter(checks::unprepared(publications, &missing, &subject)));
+    }
+    Ok(Vec::from_iter(checks::unpublished_outbox(publications, &missing, &subject, slot)))
 }
 
 pub(super) async fn pattern_publication(context: &Context) -> Checked {

@@ -4,12 +4,11 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::time::Duration;
 
-use walpost_core::codes;
-use walpost_core::problem::Problem;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::text::leading_code;
 
 use super::ConfigFile;
+use crate::commands;
 use crate::commands::Outcome;
 use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
@@ -27,14 +26,14 @@ pub(super) fn finish(command: impl Future<Output = Outcome>) -> Exit {
 }
 
 fn print_error(error: &CommandError) {
-    for problem in error.problems() {
-        output::error_problem(&ProblemLines::new("error", problem));
+    for problem in &error.problems {
+        output::error_problem(&ProblemLines::new("error", problem.clone()));
     }
 }
 
 /// Logs the error with which the process exits.
 fn log_error(error: &CommandError) {
-    for problem in error.problems() {
+    for problem in &error.problems {
         let message = problem.without_code();
         tracing::error!(code = problem.code.name(), exit = error.exit.code(), "{message}");
     }
@@ -62,7 +61,12 @@ async fn reporting_waits<F: Future<Output = Outcome>>(
     command: impl FnOnce(Settings) -> F,
 ) -> Outcome {
     let connection = settings.connection().clone();
-    lock_wait::reporting(&connection, |wait| output::error_line(wait.to_string()), Box::pin(command(settings))).await
+    lock_wait::reporting(
+        &connection,
+        |wait| output::error_line(wait.problem().to_string()),
+        Box::pin(command(settings)),
+    )
+    .await
 }
 
 /// Like [`with_settings`], for a command that must not connect to the database.
@@ -129,11 +133,10 @@ fn refuses_every_event(settings: &Settings, path: &Path) -> bool {
 
 /// Logs a warning about the configuration, and returns the note that the relay shows for it.
 fn log_warning(path: &Path, warning: &config::finding::KeyFinding) -> Finding {
-    let (code, reason) = leading_code(&warning.reason);
-    let code = code.unwrap_or(codes::CONFIG_WARNING);
-    let uncoded = config::finding::KeyFinding { reason: reason.to_owned(), ..warning.clone() };
-    tracing::warn!(code = code.name(), config = %label(path), "{uncoded}");
-    Finding::note(code, &warning.key, reason, "")
+    let problem = &warning.problem;
+    let location = warning.location();
+    tracing::warn!(code = problem.code.name(), config = %label(path), "{location}{}", problem.without_code());
+    Finding::of(Severity::Note, &warning.key, problem)
 }
 
 /// How long the process waits for blocking tasks before it exits.
@@ -147,7 +150,7 @@ fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|cause| CommandError::because(Exit::Unexpected, cause))?;
+        .map_err(|cause| commands::system_error(&cause))?;
     let outcome = runtime.block_on(command);
     runtime.shutdown_timeout(within_deadline(SHUTDOWN_TIMEOUT));
     outcome
@@ -169,13 +172,8 @@ pub(super) fn show_config(path: &Path) -> Exit {
 fn reported<T>(loaded: Result<T, Error>) -> Option<T> {
     match loaded {
         Ok(loaded) => Some(loaded),
-        Err(error @ Error::Unreadable { .. }) => {
-            let message = format!(
-                "{:#}; choose another file with -c or WALPOST_CONFIG, or write one with: walpost config new \
-                 --layout debezium --url URL > walpost.toml",
-                anyhow::Error::from(error)
-            );
-            output::error_problem(&ProblemLines::new("error", Problem::parse(codes::CONFIG_UNREADABLE, &message)));
+        Err(Error::Unreadable(problem)) => {
+            output::error_problem(&ProblemLines::new("error", *problem));
             None
         }
         Err(invalid) => {
@@ -187,8 +185,7 @@ fn reported<T>(loaded: Result<T, Error>) -> Option<T> {
 
 pub(super) fn check_config(path: &Path, without_secrets: bool) -> Exit {
     if without_secrets && let Err(Error::Invalid { path, mut errors }) = config::load(Purpose::Relay, path, &Process) {
-        let missing = [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE];
-        for secret in errors.clone().iter().filter(|error| missing.iter().any(|code| code.is_code_of(&error.reason))) {
+        for secret in errors.clone().iter().filter(|error| error.is_missing_secret()) {
             errors.retain(|error| error.key != secret.key);
             output::error_line(format!(
                 "note: {} was not checked, because its variable or file is missing",

@@ -26,12 +26,11 @@ pub(super) enum Import {
     ///
     /// With --checkpoint or --offsets, the command also takes over the stopped connector's position, and creates the
     /// same objects as `walpost init`. `walpost man --read handover` describes the whole migration and how to roll it back.
-    #[command(
-        after_long_help = "Examples:\n  walpost import debezium orders.json connect-distributed.properties > walpost.toml\n  \
-                      walpost import debezium connectors.json worker.properties -o /etc/walpost\n  \
-                      curl -s connect:8083/connectors?expand=info | walpost import debezium - worker.properties -o /etc/walpost\n  \
-                      walpost import debezium orders.json connect-distributed.properties -c walpost.toml --offsets kafka:connect-offsets"
-    )]
+    #[command(after_long_help = "Examples:\n  walpost import debezium orders.json connect-distributed.properties > \
+                           walpost.toml\n  walpost import debezium connectors.json worker.properties -o \
+                           /etc/walpost\n  curl -s connect:8083/connectors?expand=info | walpost import debezium - \
+                           worker.properties -o /etc/walpost\n  walpost import debezium orders.json \
+                           connect-distributed.properties -c walpost.toml --offsets kafka:connect-offsets")]
     Debezium(ImportDebezium),
 }
 

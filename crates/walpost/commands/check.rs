@@ -1,7 +1,7 @@
 //! `walpost check`: reports every problem that would stop the relay from running, without changing anything.
 
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 
 use super::{Outcome, counted};
@@ -36,7 +36,8 @@ pub(crate) async fn check(settings: Settings, detail: Detail) -> Outcome {
                 if is_fine && let Some(length) = settings.destination().and_then(|sink| sink.max_length()) =>
             {
                 report!(
-                    "ok: destination {}; each stream keeps its newest {length} events, and discards older ones even if they are unread",
+                    "ok: destination {}; each stream keeps its newest {length} events, and discards older ones even if \
+                     they are unread",
                     settings.sink_place()
                 );
             }

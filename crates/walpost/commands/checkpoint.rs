@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
+use walpost_core::codes;
 use walpost_core::position::Checkpoint as Stored;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
@@ -15,7 +17,6 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::config::settings::Store as StoreKind;
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
 use crate::operations::error::start_error;
 use crate::operations::history::Audit;
 use crate::output;
@@ -56,9 +57,12 @@ impl Target {
             Self::Kafka => match settings.kafka() {
                 Some(kafka) => Ok(StoreKind::Kafka(kafka.clone())),
                 None => {
-                    let message = "[config_conflict] cannot copy the checkpoint to Kafka: the store uses the sink's \
-                                   brokers, and the sink is not Kafka; set type = \"kafka\" under [sink]";
-                    Err(CommandError::with_message(Exit::Configuration, message))
+                    let what = "cannot copy the checkpoint to Kafka";
+                    let cause = "the store uses the sink's brokers, and the sink is not Kafka";
+                    let problem = Problem::new(codes::CONFIG_CONFLICT, what)
+                        .cause(cause)
+                        .hint("set type = \"kafka\" under [sink]");
+                    Err(CommandError::new(Exit::Configuration, problem))
                 }
             },
         }
@@ -83,7 +87,9 @@ async fn show(settings: &Settings) -> Outcome {
     let (server, slot) = server_and_slot(settings).await?;
     let mut store = factory::store(settings);
     let (stored, stale_warning) = store.peek().await?;
-    stale_warning.iter().for_each(|stale_warning| complain!("{stale_warning}"));
+    if let Some(warning) = stale_warning {
+        output::error_line(warning.to_line());
+    }
     report!("store:      {}", store.place());
     match &stored {
         Some(stored) => print_checkpoint(stored),
@@ -103,9 +109,17 @@ async fn show(settings: &Settings) -> Outcome {
         server.flushed
     );
     let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
-    let remedy = Hint::parse(&state.remedy().unwrap_or_default());
-    output::report(Hint::new(format!("next start: {}", state.message())).also(remedy));
+    let hint = state.problem().map(|problem| problem.hint).unwrap_or_default();
+    output::report(Hint::new(format!("next start: {}", describe_start(&state))).also(hint));
     Ok(Exit::Success)
+}
+
+/// Says what a start in this state does, or why it is refused, without the next step.
+pub(super) fn describe_start(state: &StartState) -> String {
+    match state.problem() {
+        Some(problem) => problem.without_hint().to_string(),
+        None => format!("resuming at {}", state.start().unwrap_or_default()),
+    }
 }
 
 fn print_checkpoint(stored: &Stored) {
@@ -126,8 +140,9 @@ fn print_checkpoint(stored: &Stored) {
 async fn adopt_slot(settings: &Settings) -> Outcome {
     let (server, slot) = server_and_slot(settings).await?;
     let Some(slot) = slot else {
-        let message = format!("[slot_missing] the slot {} does not exist; run: {}", settings.slot(), command("init"));
-        return Err(CommandError::with_message(Exit::SourceRefused, message));
+        let what = format!("the slot {} does not exist", settings.slot());
+        let problem = Problem::new(codes::SLOT_MISSING, what).hint(Hint::run("init"));
+        return Err(CommandError::refusal(problem));
     };
     let state = startup::compare(&server, Some(&slot), None, &factory::wanted(settings));
     if matches!(state, StartState::WrongDatabase { .. }) {

@@ -23,7 +23,7 @@ mod topic;
 mod url;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
@@ -87,15 +87,21 @@ fn saving_step() -> &'static str {
 
 async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let given = options.url.clone().or_else(|| std::env::var("DATABASE_URL").ok()).filter(|url| !url.is_empty());
-    let given = given.ok_or_else(|| usage("no database is named; add --url, or set DATABASE_URL".to_owned()))?;
+    let given = given.ok_or_else(|| {
+        CommandError::usage(Problem::new(codes::USAGE, "no database is named").hint("add --url, or set DATABASE_URL"))
+    })?;
     let source = if options.url.is_some() { "--url" } else { "DATABASE_URL" };
     let connection = ConnectionSettings::from_url(&given, |name| std::env::var(name).ok());
-    let connection = connection.map_err(|error| usage(format!("{source} is invalid: {error}")))?;
+    let invalid = Problem::new(codes::USAGE, format!("{source} is invalid"));
+    let connection = connection.map_err(|error| CommandError::usage(invalid.cause(error)))?;
     // The URL may lead to a pooler.
     let in_wal_mode = connection.clone();
     let connection = connection.stateless();
     let url = url::without_passwords(&given);
-    let url = url.ok_or_else(|| usage(format!("cannot remove the password from {source}; pass it in PGPASSWORD")))?;
+    let url = url.ok_or_else(|| {
+        let problem = Problem::new(codes::USAGE, format!("cannot remove the password from {source}"));
+        CommandError::usage(problem.hint("pass it in PGPASSWORD"))
+    })?;
     let schemas = url::schemas(&url);
     let name = options.table.as_deref().map(|name| choice::parse(name, &schemas)).transpose()?;
     let sql = sql::Session::connect(&connection, STATEMENT_TIMEOUT).await?;
@@ -111,19 +117,17 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     };
     let role = inspect::role(&sql).await?;
     if !request.is_polling && !role.may_replicate {
-        complain!(
-            "note: [role_lacks_replication] the file uses WAL mode, for which the role \"{}\" needs the REPLICATION \
-             attribute; if you cannot get it, add --poll",
-            role.name
-        );
+        let what =
+            format!("the file uses WAL mode, for which the role \"{}\" needs the REPLICATION attribute", role.name);
+        output::note(Problem::new(codes::ROLE_LACKS_REPLICATION, what).hint("if you cannot get it, add --poll"));
     }
     let Some((name, table)) = found else {
         print_starter(options, &request, &role);
         return Ok(());
     };
     let library = Library::of(table.columns.iter().map(|column| column.name.as_str()));
-    if let Some(refusal) = library.and_then(|library| refusal(library, request.is_polling)) {
-        return Err(usage(format!("[outbox_not_publishable] {name} {refusal}")).into());
+    if let Some(refusal) = library.and_then(|library| refusal(&name, library, request.is_polling)) {
+        return Err(CommandError::usage(refusal).into());
     }
     let facts = Facts::read(&sql, &connection, name, table).await?;
     let mut outbox = Outbox::new(&facts, library, request.is_polling);
@@ -138,10 +142,19 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
         _ => without_sink + "\n[sink]\ntype = \"null\"\n",
     };
     output::bytes(draft.text().as_bytes());
+    print_notes(&facts, library, &outbox, &request);
+    if !draft.is_incomplete {
+        try_rows(&sql, &tried).await;
+    }
+    print_next_step(&draft, init_step(&role, &request));
+    Ok(())
+}
+
+fn print_notes(facts: &Facts, library: Option<&Library>, outbox: &Outbox<'_>, request: &Request<'_>) {
     if let Some(library) = library {
         complain!("note: {} is the outbox of {}; see `walpost man --read libraries`", facts.name, library.name);
     }
-    if let Some(message) = outbox.ignored_meaning(&request) {
+    if let Some(message) = outbox.ignored_meaning(request) {
         output::warning(&Problem::new(codes::COLUMN_IGNORED, message).hint("insert such rows only when they are due"));
     }
     if request.is_polling && request.with_backfill {
@@ -149,11 +162,6 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     } else if !request.is_polling && !request.with_backfill && facts.has_rows {
         complain!("note: {} has rows; to publish them too, add --backfill", facts.name);
     }
-    if !draft.is_incomplete {
-        try_rows(&sql, &tried).await;
-    }
-    print_next_step(&draft, init_step(&role, &request));
-    Ok(())
 }
 
 /// Returns the slot of the new relay.
@@ -184,19 +192,17 @@ fn print_starter(options: &NewConfig, request: &Request<'_>, role: &inspect::Rol
 }
 
 /// Returns why walpost cannot publish a library's table.
-fn refusal(library: &Library, is_polling: bool) -> Option<String> {
+fn refusal(table: &TableName, library: &Library, is_polling: bool) -> Option<Problem> {
     let name = &library.name;
     if let Some(reason) = &library.refusal {
-        return Some(format!(
-            "belongs to {name} and holds no events that walpost can publish: {reason}; write your events to a separate \
-             outbox table, as `walpost man --read tutorial` shows"
-        ));
+        let what = format!("{table} belongs to {name} and holds no events that walpost can publish");
+        let hint = "write your events to a separate outbox table, as `walpost man --read tutorial` shows";
+        return Some(Problem::new(codes::OUTBOX_NOT_PUBLISHABLE, what).cause(reason).hint(hint));
     }
     let reason = library.poll_refusal.as_ref().filter(|_| is_polling)?;
-    Some(format!(
-        "belongs to {name} and cannot be polled safely: {reason}; use WAL mode, which needs wal_level = logical, and \
-         omit --poll"
-    ))
+    let what = format!("{table} belongs to {name} and cannot be polled safely");
+    let hint = "use WAL mode, which needs wal_level = logical, and omit --poll";
+    Some(Problem::new(codes::OUTBOX_NOT_PUBLISHABLE, what).cause(reason).hint(hint))
 }
 
 /// Returns whether a pooler drops or refuses the start-up options of WAL mode.
@@ -211,20 +217,19 @@ async fn loses_startup_options(connection: &ConnectionSettings) -> Result<bool, 
 /// Returns whether the server or the connection allows only poll mode, and says so.
 async fn needs_polling(sql: &sql::Session, in_wal_mode: &ConnectionSettings) -> Result<bool, SetupError> {
     if loses_startup_options(in_wal_mode).await? {
-        complain!(
-            "note: [poll_mode_chosen] the file uses poll mode, because the URL leads to a connection pooler; for WAL \
-             mode, run this command again with PostgreSQL's own port"
+        let note = Problem::new(
+            codes::POLL_MODE_CHOSEN,
+            "the file uses poll mode, because the URL leads to a connection pooler",
         );
+        output::note(note.hint("for WAL mode, run this command again with PostgreSQL's own port"));
         return Ok(true);
     }
     let level = discovery::wal_level(sql).await?;
     if level == "logical" {
         return Ok(false);
     }
-    complain!(
-        "note: [poll_mode_chosen] the file uses poll mode, because wal_level is {level}; for WAL mode, set \
-         wal_level = logical, restart PostgreSQL and run this command again"
-    );
+    let note = Problem::new(codes::POLL_MODE_CHOSEN, format!("the file uses poll mode, because wal_level is {level}"));
+    output::note(note.hint("for WAL mode, set wal_level = logical, restart PostgreSQL and run this command again"));
     Ok(true)
 }
 
@@ -234,7 +239,7 @@ async fn try_rows(sql: &sql::Session, text: &str) {
         Ok(loaded) => loaded.settings,
         Err(errors) => {
             for error in errors {
-                complain!("warning: {}: {}", error.key, error.reason);
+                complain!("warning: {}: {}", error.key, error.problem);
             }
             return;
         }
@@ -247,7 +252,7 @@ async fn try_rows(sql: &sql::Session, text: &str) {
                 crate::output::error_problem(&crate::output::ProblemLines::new(label, finding));
             }
         }
-        Err(error) => complain!("note: no rows were tried: {error}"),
+        Err(error) => output::error_line(Hint::new("note: no rows were tried: ").append(error.problem().to_line())),
     }
 }
 
@@ -264,7 +269,7 @@ fn init_step(role: &inspect::Role, request: &Request<'_>) -> Hint {
 
 fn print_next_step(draft: &Draft, init: Hint) {
     for decision in &draft.decisions {
-        complain!("warning: [column_not_guessed] DECIDE {decision}");
+        output::warning(&Problem::new(codes::COLUMN_NOT_GUESSED, format!("DECIDE {decision}")));
     }
     let task = match (draft.decisions.is_empty(), draft.has_checks) {
         (false, _) => "resolve each DECIDE comment",
@@ -272,8 +277,4 @@ fn print_next_step(draft: &Draft, init: Hint) {
         (true, false) => "review the columns",
     };
     output::error_line(Hint::new(format!("{}{task}, ", saving_step())).append(init));
-}
-
-fn usage(message: String) -> CommandError {
-    CommandError::usage(message)
 }

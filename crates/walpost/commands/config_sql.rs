@@ -25,7 +25,8 @@ pub(crate) enum Migration {
 pub(crate) fn config_sql(settings: &Settings, extras: &Extras, migration: Migration) -> Outcome {
     let is_walpost_table = |outbox: &Outbox| settings.is_polling() || settings.has_walpost_layout(&outbox.table);
     if extras.is_partitioned && settings.outboxes().iter().any(is_walpost_table) {
-        return Err(CommandError::usage("only WAL mode's default table can be partitioned; omit --partitioned"));
+        let problem = Problem::new(codes::USAGE, "only WAL mode's default table can be partitioned");
+        return Err(CommandError::usage(problem.hint("omit --partitioned")));
     }
     extras.validate(settings)?;
     let wanted = wanted::of(settings, Caller::Operator, extras);
@@ -33,7 +34,7 @@ pub(crate) fn config_sql(settings: &Settings, extras: &Extras, migration: Migrat
         Migration::Long => long(settings, &wanted)?,
         Migration::Short => {
             let table = &only_outbox(settings, &wanted)?.table;
-            short_migration::up(&wanted, table).map_err(|error| CommandError::refusal(&error))?
+            short_migration::up(&wanted, table).map_err(|error| CommandError::refusal(&*error))?
         }
         Migration::ShortDown => {
             let outbox = only_outbox(settings, &wanted)?;
@@ -64,5 +65,5 @@ fn only_outbox<'a>(settings: &'a Settings, wanted: &Wanted) -> Result<&'a Outbox
     let refusal = Problem::new(codes::USAGE, "the short migration cannot set up this relay")
         .cause("it is for one table in one publication, without partitions, walpost.enqueue or JSON fields")
         .hint(Hint::new("omit --short for the long form, which `walpost man --read migrations` describes"));
-    Err(CommandError::because(Exit::Usage, refusal))
+    Err(CommandError::usage(refusal))
 }

@@ -3,12 +3,11 @@
 use std::path::Path;
 
 use serde::Serialize;
-use walpost_core::codes;
-use walpost_core::diagnostics::code;
+
 use walpost_core::problem::Problem;
 use walpost_events::contract::{Contracts, FileProblem, Files, SAMPLES};
 
-use super::dlq::printable;
+use super::dlq::printable_problem;
 use super::{Outcome, counted};
 use crate::config::contract_files;
 use crate::exit::{CommandError, Exit};
@@ -18,7 +17,7 @@ use crate::output;
 #[derive(Serialize)]
 struct Line<'a> {
     file: &'a str,
-    code: Option<&'a str>,
+    code: &'a str,
     message: &'a str,
 }
 
@@ -51,27 +50,27 @@ pub(crate) fn check_contracts(directory: &Path, against: Option<&Path>, is_json:
 }
 
 fn read(directory: &Path) -> Result<Files, CommandError> {
-    contract_files::read(directory).map_err(|reason| CommandError::usage(printable(&reason)))
+    contract_files::read(directory).map_err(|problem| CommandError::usage(printable_problem(problem)))
 }
 
 fn compile_released(directory: &Path) -> Result<Contracts, CommandError> {
     Contracts::compile(&read(directory)?).map_err(|problems| {
-        let message = problems.first().map(|problem| located(directory, problem)).unwrap_or_default();
-        CommandError::usage(message)
+        CommandError::of_all(Exit::Usage, problems.iter().take(1).map(|problem| located(directory, problem)))
     })
 }
 
-fn located(directory: &Path, problem: &FileProblem) -> String {
-    printable(&code::in_context(&directory.join(&problem.file).display().to_string(), &problem.message))
+fn located(directory: &Path, problem: &FileProblem) -> Problem {
+    let path = directory.join(&problem.file);
+    printable_problem(problem.problem.clone().about(path.display().to_string()))
 }
 
 fn print(directory: &Path, problem: &FileProblem, is_json: bool) {
     if is_json {
-        let (code, message) = code::split(&problem.message);
+        let code = problem.problem.code.name();
+        let message = &problem.problem.without_code();
         let file = &directory.join(&problem.file).display().to_string();
         say!("{}", serde_json::to_string(&Line { file, code, message }).unwrap_or_default());
     } else {
-        let error = Problem::parse(codes::CONTRACT_INVALID, &located(directory, problem));
-        output::report_problem(&output::ProblemLines::new("error", error));
+        output::report_problem(&output::ProblemLines::new("error", located(directory, problem)));
     }
 }

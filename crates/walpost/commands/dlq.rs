@@ -11,6 +11,7 @@ mod masking;
 mod parked;
 mod poll;
 mod queue;
+mod reason;
 mod show;
 mod table;
 mod too_late;
@@ -20,9 +21,12 @@ use std::io::IsTerminal as _;
 pub(super) use json::line as json_line;
 pub(super) use show::text_or_hex;
 pub(crate) use table::shown_cause;
-pub(super) use table::{age, printable, printable_line};
+pub(super) use table::{age, printable, printable_line, printable_problem};
+use walpost_core::codes;
+use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, State, TimeBound, Unreadable};
-use walpost_core::dlq::{DeadLetter, deferral};
+use walpost_core::dlq::deferral::Deferred;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::Name;
 use walpost_postgres::dlq::RowReader;
@@ -33,7 +37,6 @@ use crate::backends::dlq;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
 use crate::operations::history::{Audit, operator_name};
 use crate::operations::reconfiguring::added_outboxes;
 use crate::operations::rows::dead_letters::name_of;
@@ -48,10 +51,6 @@ const PAGE: u32 = 1000;
 
 /// An ID that no dead letter has.
 const UNUSED_ID: i64 = -1;
-
-/// Warns that a correction can reorder events, because later rows were parked by the row's former route and key.
-const CHANGED_ORDER: &str = "[dlq_changed_order] if you have changed a row's key, or a route that made a legal \
-     topic, the row can arrive after later events that have the new route and key";
 
 /// A `walpost dlq` subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,7 +119,7 @@ pub(crate) async fn dlq(settings: Settings, mut action: Dlq, note: Option<String
         return Ok(Exit::Success);
     }
     let mut admin = AnyDlqAdmin::open(&settings).await?;
-    admin.warnings().iter().for_each(|warning| complain!("{}", printable(warning)));
+    print_warnings(&admin);
     if let Dlq::Mark(Marking { filter, .. }) = &action {
         reject_missing_ids(&admin, &filter.ids).await?;
     }
@@ -128,12 +127,18 @@ pub(crate) async fn dlq(settings: Settings, mut action: Dlq, note: Option<String
         narrow_to_failed(&admin, filter).await?;
     }
     match action {
-        Dlq::List { filter, is_json } => list(&admin, &filter, is_json).await,
+        Dlq::List { filter, is_json } => list(&admin, &settings, &filter, is_json).await,
         Dlq::Show { id, form, fetches } => {
             let rows = fetches.then(|| dlq::reader(&settings));
             show(&mut admin, &settings, (id, form), rows).await
         }
         Dlq::Mark(marking) => mark(&mut admin, marking, &settings, &audit).await,
+    }
+}
+
+fn print_warnings(admin: &AnyDlqAdmin) {
+    for warning in admin.warnings() {
+        output::error_line(printable_line(&warning.to_line()));
     }
 }
 
@@ -168,14 +173,13 @@ async fn reject_missing_ids(admin: &AnyDlqAdmin, ids: &[i64]) -> Result<(), Comm
         [id] => format!("dead letter {id} does not exist"),
         ids => format!("dead letters {} do not exist", joined(ids)),
     };
-    let message = format!(
-        "[dlq_entry_not_found] {missing}, so nothing was marked; to list the dead letters, run: {}",
-        command("dlq list")
-    );
-    Err(CommandError::usage(message))
+    let what = format!("{missing}, so nothing was marked");
+    let hint = Hint::new("to list the dead letters, run: ").walpost("dlq list");
+    let problem = Problem::new(codes::DLQ_ENTRY_NOT_FOUND, what).hint(hint);
+    Err(CommandError::usage(problem))
 }
 
-async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
+async fn list(admin: &AnyDlqAdmin, settings: &Settings, filter: &Filter, is_json: bool) -> Outcome {
     let unreadable = unreadable(admin, filter);
     for entry in &unreadable {
         match is_json {
@@ -195,7 +199,7 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
         let mut listed = admin.list(&page, after_id).await?;
         let Some(last) = listed.last() else { break };
         after_id = last.id;
-        has_deferred |= listed.iter().any(|entry| entry.reason.as_deref().is_some_and(deferral::is_deferred));
+        has_deferred |= listed.iter().any(|entry| entry.deferred().is_some());
         remaining -= u32::try_from(listed.len()).unwrap_or(remaining).min(remaining);
         if is_json {
             listed.iter().for_each(|entry| say!("{}", json::line(&json::Entry::new(entry))));
@@ -203,7 +207,7 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
             for entry in &mut listed {
                 heads.explain(admin, entry).await?;
             }
-            table.lines(&listed).iter().for_each(|line| say!("{line}"));
+            table.lines(settings, &listed).iter().for_each(|line| say!("{line}"));
         }
     }
     if !is_json && (remaining < limit || unreadable.is_empty()) {
@@ -226,7 +230,12 @@ fn unreadable(admin: &AnyDlqAdmin, filter: &Filter) -> Vec<Unreadable> {
 }
 
 fn describe_unreadable(Unreadable { id, key, reason }: &Unreadable) -> String {
-    format!("{id}  unreadable  {}: {}", printable(key), printable(reason))
+    format!("{id}  unreadable  {}: {}", printable(key), printable(&reason.to_string()))
+}
+
+fn unreadable_problem(Unreadable { id, key, reason }: &Unreadable) -> Problem {
+    let problem = Problem::new(codes::USAGE, format!("{id}  unreadable  {key}"));
+    problem.caused_by(reason.clone())
 }
 
 /// Prints how many dead letters were listed, and the total if `--limit` cut the list short.
@@ -247,23 +256,20 @@ async fn show(
     rows: Option<RowReader>,
 ) -> Outcome {
     if let Some(entry) = admin.unreadable().iter().find(|entry| entry.id == id) {
-        return Err(CommandError::usage(describe_unreadable(entry)));
+        return Err(CommandError::usage(printable_problem(unreadable_problem(entry))));
     }
     let Some((mut listed, mut entry)) = admin.show(id).await? else {
-        let message = format!(
-            "[dlq_entry_not_found] dead letter {id} does not exist; to list the dead letters, run: {}",
-            command("dlq list")
-        );
-        return Err(CommandError::usage(message));
+        let what = format!("dead letter {id} does not exist");
+        let hint = Hint::new("to list the dead letters, run: ").walpost("dlq list");
+        let problem = Problem::new(codes::DLQ_ENTRY_NOT_FOUND, what).hint(hint);
+        return Err(CommandError::usage(problem));
     };
     let suggests_correction = show::may_need_correction(&listed, &entry);
-    if listed.reason.as_deref().is_some_and(deferral::is_unlisted) && !added_outboxes::is_listed(settings, &entry.table)
-    {
-        let message = format!(
-            "[outbox_not_configured] cannot show the row without the redaction rules of {}; use the file that lists it",
-            entry.table
-        );
-        return Err(CommandError::usage(printable(&message)));
+    let is_unlisted = matches!(listed.deferred(), Some(Deferred::Unlisted { .. }));
+    if is_unlisted && !added_outboxes::is_listed(settings, &entry.table) {
+        let what = format!("cannot show the row without the redaction rules of {}", entry.table);
+        let problem = Problem::new(codes::OUTBOX_NOT_CONFIGURED, what).hint("use the file that lists it");
+        return Err(CommandError::usage(printable_problem(problem)));
     }
     if let Some(mut rows) = rows {
         entry = fetch_row(&mut rows, id, entry).await?;
@@ -274,7 +280,7 @@ async fn show(
     match form {
         DlqFormat::Text => {
             parked::Explainer::default().explain(admin, &mut listed).await?;
-            for line in show::lines(&listed, &entry) {
+            for line in show::lines(settings, &listed, &entry) {
                 output::report(line);
             }
             if suggests_correction {
@@ -284,26 +290,25 @@ async fn show(
         }
         DlqFormat::Json => say!("{}", json::line(&json::FullEntry::new(&listed, &entry))),
         DlqFormat::Payload if show::is_cleared(&listed, &entry) => {
-            let message = format!("[dlq_entry_cleared] entry {id} has been sent, and its payload was removed then");
-            return Err(CommandError::usage(message));
+            let what = format!("entry {id} has been sent, and its payload was removed then");
+            let problem = Problem::new(codes::DLQ_ENTRY_CLEARED, what);
+            return Err(CommandError::usage(problem));
         }
         DlqFormat::Payload => {
             let Some(record) = &entry.record else {
-                let message = format!(
-                    "[dlq_entry_without_record] dead letter {id} has no payload: its row was never converted to a \
-                     record; to see the row, run: {}",
-                    command(&format!("dlq show {id}"))
-                );
-                return Err(CommandError::usage(message));
+                let what = format!("dead letter {id} has no payload");
+                let cause = "its row was never converted to a record";
+                let hint = Hint::new("to see the row, run: ").walpost(format!("dlq show {id}"));
+                let problem = Problem::new(codes::DLQ_ENTRY_WITHOUT_RECORD, what).cause(cause).hint(hint);
+                return Err(CommandError::usage(problem));
             };
             if entry.row.reference.is_some() {
-                let message = format!(
-                    "[dlq_entry_is_reference] dead letter {id} stores only a reference to its row, not the payload; \
-                     to read the payload from {}, run: {}",
-                    printable(&entry.table.to_string()),
-                    command(&format!("dlq show {id} --payload --fetch"))
-                );
-                return Err(CommandError::usage(message));
+                let what = format!("dead letter {id} stores only a reference to its row, not the payload");
+                let hint =
+                    Hint::new(format!("to read the payload from {}, run: ", printable(&entry.table.to_string())))
+                        .walpost(format!("dlq show {id} --payload --fetch"));
+                let problem = Problem::new(codes::DLQ_ENTRY_IS_REFERENCE, what).hint(hint);
+                return Err(CommandError::usage(problem));
             }
             let payload = record.value.as_deref().unwrap_or_default();
             if std::io::stdout().is_terminal() {
@@ -321,26 +326,29 @@ async fn fetch_row(rows: &mut RowReader, id: i64, entry: DeadLetter) -> Result<D
     let Some(reference) = entry.row.reference.clone() else { return Ok(entry) };
     let row = rows.fetch(&entry).await.map_err(|error| CommandError::from(dlq::Error::from(error)))?;
     let row = row.map_err(|reason| {
-        CommandError::usage(format!("[dlq_entry_unsendable] cannot send dead letter {id}: {}", printable(&reason)))
+        let problem = Problem::new(codes::DLQ_ENTRY_UNSENDABLE, format!("cannot send dead letter {id}"));
+        CommandError::usage(printable_problem(problem.because(reason)))
     })?;
     if !reference.is_of(&row) {
-        output::error_line(Hint::parse(&printable(&dlq::changed(id, &entry))));
+        output::error_line(printable_line(&dlq::changed(id, &entry).to_line()));
     }
     Ok(entry.with_row(row))
 }
 
 fn validate_marking(marking: &Marking) -> Result<(), CommandError> {
     let is_ended = |state: &State| !State::OPEN.contains(state);
-    let message = if !marking.is_limited {
-        "[dlq_selection_missing] no dead letters are selected; select them with --id, --key, --outbox, --topic, \
-         --reason, --cause, --state, --since or --until, or pass --all"
+    let problem = if !marking.is_limited {
+        Problem::new(codes::DLQ_SELECTION_MISSING, "no dead letters are selected").hint(
+            "select them with --id, --key, --outbox, --topic, --reason, --cause, --state, --since or --until, or \
+                   pass --all",
+        )
     } else if marking.filter.states.iter().any(is_ended) {
-        "[dlq_entry_ended] cannot mark dead letters that were already sent or dropped; remove sent and dropped from \
-         --state"
+        Problem::new(codes::DLQ_ENTRY_ENDED, "cannot mark dead letters that were already sent or dropped")
+            .hint("remove sent and dropped from --state")
     } else {
         return Ok(());
     };
-    Err(CommandError::usage(message))
+    Err(CommandError::usage(problem))
 }
 
 /// Deletes the unreadable dead letters that `dlq drop` selects by ID, and returns whether there were any. The command
@@ -373,9 +381,11 @@ fn reject_empty_time_range(filter: &Filter) -> Result<(), CommandError> {
         _ => false,
     };
     if is_empty {
-        let message = "[dlq_time_range_empty] no dead letter can match: --until is not later than --since; set --until \
-                       to a later time or day";
-        return Err(CommandError::usage(message));
+        let hint = "set --until to a later time or day";
+        let problem = Problem::new(codes::DLQ_TIME_RANGE_EMPTY, "no dead letter can match")
+            .cause("--until is not later than --since")
+            .hint(hint);
+        return Err(CommandError::usage(problem));
     }
     Ok(())
 }
@@ -398,8 +408,8 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, settings: &Settings, au
         pending.confirm(admin).await?;
         pending.reject_left_out()?;
         if !has_dropped_unreadable {
-            let line = Hint::new("[dlq_no_match] no open dead letter matches; to list the open ones, run: ");
-            output::report(line.walpost("dlq list"));
+            let hint = Hint::new("to list the open ones, run: ").walpost("dlq list");
+            output::report(Problem::new(codes::DLQ_NO_MATCH, "no open dead letter matches").hint(hint).to_line());
         }
         return Ok(Exit::Success);
     }
@@ -409,13 +419,14 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, settings: &Settings, au
         hints.extend(deferred::drop_warning(admin, &selection.filter).await?);
     }
     if !is_meant {
-        print_preview(mark, &affected, hints);
+        print_preview(mark, &affected, &hints);
     } else if let count @ 1.. = apply(admin, &selection, mark, &pending, audit).await? {
         output::report(describe_result(mark, count));
-        hints.into_iter().for_each(output::report);
+        hints.iter().for_each(|hint| output::report(hint.to_line()));
     } else {
-        let line = Hint::new("[dlq_unchanged] nothing changed, because the dead letters are already in that state");
-        output::report(line.also("to list them, run: ").walpost("dlq list"));
+        let what = "nothing changed, because the dead letters are already in that state";
+        let hint = Hint::new("to list them, run: ").walpost("dlq list");
+        output::report(Problem::new(codes::DLQ_UNCHANGED, what).hint(hint).to_line());
     }
     pending.reject_left_out()?;
     Ok(Exit::Success)
@@ -447,14 +458,14 @@ impl Pending<'_> {
     }
 }
 
-fn print_preview(mark: Mark, affected: &[Affected], hints: Vec<Hint>) {
+fn print_preview(mark: Mark, affected: &[Affected], hints: &[Problem]) {
     let count: i64 = affected.iter().map(|affected| affected.entries).sum();
     report!("would {}, in {}:", describe_action(mark, count), super::counted(affected.len() as u64, "key"));
     table::affected(affected.get(..PREVIEW_KEYS).unwrap_or(affected)).iter().for_each(|line| say!("{line}"));
     if affected.len() > PREVIEW_KEYS {
         report!("… and {} more", affected.len() - PREVIEW_KEYS);
     }
-    hints.into_iter().for_each(output::report);
+    hints.iter().for_each(|hint| output::report(hint.to_line()));
     report!("dry run, nothing was marked; to apply, add --yes");
 }
 
@@ -504,41 +515,45 @@ async fn hints(
     affected: &[Affected],
     mark: Mark,
     keeps_order: bool,
-) -> Result<Vec<Hint>, CommandError> {
+) -> Result<Vec<Problem>, CommandError> {
     let first = |matches: fn(&Affected) -> bool| affected.iter().find(|affected| matches(affected));
     let mut hints = Vec::new();
     if !keeps_order || mark == Mark::Nothing {
         return Ok(hints);
     }
     if mark == Mark::ReplayChanged {
-        hints.push(Hint::new(CHANGED_ORDER));
+        hints.push(changed_order());
     }
     if let Some(affected) = first(|affected| affected.in_front > 0) {
-        let text = "[dlq_unmarked_in_front] earlier dead letters with the same key are not marked, and block \
-                    these; to list them, run: ";
+        let what = "earlier dead letters with the same key are not marked, and block these";
         let options = queue::options(admin, affected).await?;
-        hints.push(Hint::new(text).walpost(format!("dlq list --state unmarked {options}")));
+        let hint = Hint::new("to list them, run: ").walpost(format!("dlq list --state unmarked {options}"));
+        hints.push(Problem::new(codes::DLQ_UNMARKED_IN_FRONT, what).hint(hint));
     }
     let count = |of: fn(&Affected) -> i64| affected.iter().map(of).sum::<i64>();
     if let Some(affected) = first(|affected| affected.following > 0).filter(|_| mark == Mark::Drop) {
-        let text = format!(
-            "[dlq_parked_follow] {} parked behind these will then be sent in order; to drop all dead letters of a \
-             key, run: ",
-            counted(count(|affected| affected.following))
-        );
+        let following = counted(count(|affected| affected.following));
+        let what = format!("{following} parked behind these will then be sent in order");
         let options = queue::options(admin, affected).await?;
-        hints.push(Hint::new(text).walpost(format!("dlq drop --state unmarked,replay {options}")));
+        let hint = Hint::new("to drop all dead letters of a key, run: ")
+            .walpost(format!("dlq drop --state unmarked,replay {options}"));
+        hints.push(Problem::new(codes::DLQ_PARKED_FOLLOW, what).hint(hint));
     }
     if let Some(affected) = first(|affected| affected.staying > 0).filter(|_| mark == Mark::Drop) {
-        let text = format!(
-            "[dlq_parked_remain] {} will stay parked behind a dead letter that failed or was unmarked; to list them, \
-             run: ",
-            counted(count(|affected| affected.staying))
-        );
+        let staying = counted(count(|affected| affected.staying));
+        let what = format!("{staying} will stay parked behind a dead letter that failed or was unmarked");
         let options = queue::options(admin, affected).await?;
-        hints.push(Hint::new(text).walpost(format!("dlq list --state unmarked {options}")));
+        let hint = Hint::new("to list them, run: ").walpost(format!("dlq list --state unmarked {options}"));
+        hints.push(Problem::new(codes::DLQ_PARKED_REMAIN, what).hint(hint));
     }
     Ok(hints)
+}
+
+/// Warns that a correction can reorder events, because later rows were parked by the row's former route and key.
+fn changed_order() -> Problem {
+    let what = "if you have changed a row's key, or a route that made a legal topic, the row can arrive after later \
+                events that have the new route and key";
+    Problem::new(codes::DLQ_CHANGED_ORDER, what)
 }
 
 fn describe_action(mark: Mark, count: i64) -> String {

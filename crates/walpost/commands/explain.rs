@@ -259,12 +259,15 @@ impl<'a> Explainer<'a> {
             Err(error) => CommandError::from(error),
         };
         let what = "using the progress that the relay stored last, so recently published rows count as pending";
-        output::warning(&Problem::new(codes::EXPLAIN_PROGRESS_STORED, what).cause(error.coded_message()));
+        output::warning(&Problem::new(codes::EXPLAIN_PROGRESS_STORED, what).because(error));
         Ok(Evidence::Progress(slot_copy::last_stored(sql, settings).await?))
     }
 
     fn has_only_uuids(&self) -> bool {
-        self.tables.iter().all(|table| table.readable.shape.kind_of(&tables::id_path(table.outbox)) == Some(Kind::Uuid))
+        self.tables.iter().all(|table| {
+            let id = tables::id_path(table.outbox);
+            id.as_column().and_then(|column| table.readable.shape.kind_of(column)) == Some(Kind::Uuid)
+        })
     }
 
     /// Returns the queries for the matching rows of all tables, including those that their filters exclude.
@@ -457,7 +460,8 @@ impl<'a> Explainer<'a> {
             }
         }
         let mut answer = Answer::new(id, Reason::NotFollowed).without_row();
-        let columns: BTreeSet<String> = self.settings.outboxes().iter().map(tables::id_path).collect();
+        let outboxes = self.settings.outboxes().iter();
+        let columns: BTreeSet<&str> = outboxes.map(|outbox| outbox.router.mapping().id_column.as_str()).collect();
         let columns = Vec::from_iter(columns).join(" or ");
         let mut reasons = vec![format!("no row has this {columns}, and no dead letter, drop or erasure has it")];
         reasons.extend(self.removals().await?);

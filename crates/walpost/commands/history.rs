@@ -47,7 +47,7 @@ async fn read(settings: &Settings, options: &History) -> Result<Vec<Entry>, Setu
         let failure = Problem::new(codes::SUPPORT_TABLE_MISSING, "this database has no audit trail")
             .cause("the table walpost.history does not exist")
             .hint(support::remedy(&sql).await?);
-        return Err(CommandError::because(Exit::SourceRefused, failure).into());
+        return Err(CommandError::refusal(failure).into());
     }
     Ok(history::list(&sql, options.since, i64::from(options.limit) + 1).await?)
 }

@@ -14,12 +14,14 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 pub(crate) use offsets::Offsets;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 
 use super::Outcome;
 use crate::config::{self, Process, Settings};
 use crate::debezium::import::convert;
 use crate::exit::{CommandError, Exit};
-use crate::input;
+use crate::{input, output};
 use walpost_import::connector::Imported;
 use walpost_import::given::InputFiles;
 use walpost_import::snapshot::Purpose;
@@ -62,31 +64,32 @@ pub(crate) async fn import(import: Import, purpose: Purpose) -> Outcome {
     for connector in &everything.connectors {
         match convert(connector, &everything, import.version, purpose) {
             Ok(done) => imported.push(validation::with_errors_marked(done)),
-            Err(reason) => complain!(
-                "[import_connector_skipped] {}: skipping connector {:?}: {reason}",
-                connector.file,
-                connector.name
-            ),
+            Err(reason) => {
+                let what = format!("skipping connector {:?}", connector.name);
+                let skipped = Problem::new(codes::IMPORT_CONNECTOR_SKIPPED, what).cause(reason);
+                output::error_line(skipped.about(&connector.file).to_line());
+            }
         }
     }
     if imported.is_empty() {
-        let message = "[import_no_connector] there is nothing to import; pass the configuration of a PostgreSQL \
-                       connector that uses the outbox event router";
-        return Err(CommandError::with_message(Exit::Configuration, message));
+        let hint = "pass the configuration of a PostgreSQL connector that uses the outbox event router";
+        let problem = Problem::new(codes::IMPORT_NO_CONNECTOR, "there is nothing to import").hint(hint);
+        return Err(CommandError::new(Exit::Configuration, problem));
     }
     if import.folder.is_none() && imported.len() > 1 {
         // A slot has only one consumer, so two connectors can never be merged into one relay.
         let count = imported.len();
-        let message = format!(
-            "[import_several_connectors] cannot write {count} configurations to standard output: each connector needs \
-             its own file; choose a directory with -o DIR"
-        );
-        return Err(CommandError::usage(message));
+        let what = format!("cannot write {count} configurations to standard output");
+        let problem = Problem::new(codes::IMPORT_SEVERAL_CONNECTORS, what)
+            .cause("each connector needs its own file")
+            .hint("choose a directory with -o DIR");
+        return Err(CommandError::usage(problem));
     }
     if import.into.is_some() && imported.len() > 1 {
-        let message = "[import_several_connectors] cannot import several connectors into one relay's configuration; \
-                       pass only the files of the connector that this relay replaces";
-        return Err(CommandError::usage(message));
+        let what = "cannot import several connectors into one relay's configuration";
+        let hint = "pass only the files of the connector that this relay replaces";
+        let problem = Problem::new(codes::IMPORT_SEVERAL_CONNECTORS, what).hint(hint);
+        return Err(CommandError::usage(problem));
     }
     match &import.folder {
         None if import.into.is_some() => {}
@@ -109,9 +112,11 @@ async fn import_position(imported: &Imported, into: Option<Settings>, position: 
     };
     crate::operations::setting_up::polled::require_wal(&settings, "importing a position")?;
     if !settings.backfills().is_empty() {
-        let message = "[import_position_refused] cannot take over the connector's position: a backfill would publish \
-                       the connector's events again; remove [outbox.backfill] from the configuration";
-        return Err(CommandError::with_message(Exit::Configuration, message));
+        let what = "cannot take over the connector's position";
+        let cause = "a backfill would publish the connector's events again";
+        let hint = "remove [outbox.backfill] from the configuration";
+        let problem = Problem::new(codes::IMPORT_POSITION_REFUSED, what).cause(cause).hint(hint);
+        return Err(CommandError::new(Exit::Configuration, problem));
     }
     match position {
         Position::Slot => offsets::import_slot_position(&settings).await,
@@ -126,30 +131,24 @@ async fn import_position(imported: &Imported, into: Option<Settings>, position: 
 fn generated_settings(imported: &Imported) -> Result<Settings, CommandError> {
     let loaded = config::parse(&imported.without_undecided(), false, &Process).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        let message = format!(
-            "[import_position_refused] cannot import the position of {} yet: {}",
-            imported.name,
-            errors.join("; ")
-        );
-        CommandError::with_message(Exit::Configuration, message)
+        let what = format!("cannot import the position of {} yet", imported.name);
+        let problem = Problem::new(codes::IMPORT_POSITION_REFUSED, what).cause(errors.join("; "));
+        CommandError::new(Exit::Configuration, problem)
     })?;
     Ok(loaded.settings)
 }
 
 fn read(files: &[PathBuf]) -> Result<InputFiles, CommandError> {
+    let invalid = |what: String| Problem::new(codes::IMPORT_FILE_INVALID, what);
     let mut everything = InputFiles::default();
     for path in files {
         let name = input::shown(path);
-        let refused = |reason: String| {
-            CommandError::with_message(Exit::Configuration, format!("[import_file_invalid] {name}: {reason}"))
-        };
+        let refused = |problem: Problem| CommandError::new(Exit::Configuration, problem.about(&name));
         let text = input::read_argument(path, MAX_FILE_BYTES)
-            .map_err(|error| refused(format!("cannot read the file: {error}")))?;
-        everything.read(&name, &text).map_err(refused)?;
+            .map_err(|error| refused(invalid("cannot read the file".to_owned()).caused_by(&error)))?;
+        everything.read(&name, &text).map_err(|reason| refused(invalid(reason)))?;
     }
-    everything
-        .resolve_containers()
-        .map_err(|reason| CommandError::with_message(Exit::Configuration, format!("[import_file_invalid] {reason}")))?;
+    everything.resolve_containers().map_err(|reason| CommandError::new(Exit::Configuration, invalid(reason)))?;
     Ok(everything)
 }
 
@@ -160,10 +159,8 @@ fn write(directory: &Path, imported: &Imported) -> Result<(), CommandError> {
         .and_then(|()| File::create_new(&path))
         .and_then(|mut file| file.write_all(imported.toml.as_bytes()));
     written.map_err(|error| {
-        CommandError::with_message(
-            Exit::Configuration,
-            format!("[output_failed] cannot write {}: {error}", path.display()),
-        )
+        let problem = Problem::new(codes::OUTPUT_FAILED, format!("cannot write {}", path.display()));
+        CommandError::new(Exit::Configuration, problem.cause(error))
     })?;
     say!("{}", path.display());
     Ok(())

@@ -8,7 +8,7 @@ mod repair;
 mod summary;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
@@ -143,7 +143,7 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     Box::pin(settle_added_rows(preparation.session(), settings, &with_rows, extras.older_rows)).await?;
     preparation.plan.added_tables.retain(|table| !with_rows.contains(table));
     for warning in preparation.warnings(settings).await {
-        output::report(Hint::new("note: ").append(warning));
+        output::report(Hint::new("note: ").append(warning.to_line()));
     }
     match prepared.first_position {
         _ if preparation.plan.creates_slot() => {}
@@ -203,8 +203,8 @@ pub(super) async fn drop_triggers(sql: &sql::Session, settings: &Settings) -> Re
 /// Prints the steps before they run, because creating the slot can wait for a long time.
 fn announce(plan: &Plan) {
     Summary::default().print(&plan.steps);
-    for Difference { message, sql, change } in &plan.differences {
-        report!("note: {message}");
+    for Difference { problem, sql, change } in &plan.differences {
+        output::report(Hint::new("note: ").append(problem.to_line()));
         let hint = Hint::new("hint: to change that, unless another client relies on it, ");
         if let Some(change) = change {
             output::report(hint.append(change.hint()));

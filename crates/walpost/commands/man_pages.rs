@@ -6,6 +6,9 @@ use std::path::Path;
 use clap::Command;
 use clap_complete::Shell;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+
 use crate::commands::Outcome;
 use crate::exit::{CommandError, Exit};
 use crate::manual;
@@ -31,16 +34,16 @@ pub(crate) fn man(command: Command, directory: &Path) -> Outcome {
 
 /// Prints a page of the manual or one of its sections, or the index.
 pub(crate) fn read_manual(reference: Option<&str>) -> Outcome {
-    let text =
-        manual::read(reference.unwrap_or(manual::INDEX)).map_err(|error| CommandError::because(Exit::Usage, error))?;
+    let text = manual::read(reference.unwrap_or(manual::INDEX)).map_err(CommandError::usage)?;
     say!("{}", text.trim_end());
     Ok(Exit::Success)
 }
 
 fn write_error(directory: &Path, cause: &io::Error) -> CommandError {
     let directory = directory.display();
-    let message = format!("[output_failed] cannot write man pages to {directory}: {cause}; pass an existing directory");
-    CommandError::usage(message)
+    let what = format!("cannot write man pages to {directory}");
+    let problem = Problem::new(codes::OUTPUT_FAILED, what).cause(cause).hint("pass an existing directory");
+    CommandError::usage(problem)
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_core::rows::Reason;
@@ -14,10 +16,6 @@ use walpost_postgres::retention::Tally;
 
 use super::counted;
 use crate::backends::database::STATEMENT_TIMEOUT;
-use crate::operations::rows::changes;
-use crate::operations::rows::dead_letters::DeadLetters;
-use crate::output;
-
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::checking::schema_check::local_time;
@@ -28,7 +26,10 @@ use crate::operations::long_reads;
 use crate::operations::monitoring::slot_copy;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::operations::reconfiguring::orphaned_dlq;
+use crate::operations::rows::changes;
+use crate::operations::rows::dead_letters::DeadLetters;
 use crate::operations::setting_up::polled::Polled;
+use crate::output;
 use crate::progress;
 use crate::report::problems;
 
@@ -49,12 +50,14 @@ pub(crate) struct Prune {
 
 /// Prints what each outbox would lose and keep, and removes the rows if `--yes` was given.
 pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
-    let usage = |message| CommandError::usage(message);
     let older_than = options.older_than.or(settings.retention().older_than);
-    let older_than = older_than
-        .ok_or_else(|| usage("the age of the rows to remove is missing; add an option such as --older-than 7d"))?;
+    let older_than = older_than.ok_or_else(|| {
+        let problem = Problem::new(codes::USAGE, "the age of the rows to remove is missing");
+        CommandError::usage(problem.hint("add an option such as --older-than 7d"))
+    })?;
     if settings.outboxes().is_empty() {
-        return Err(usage("there is no table to prune: walpost prunes only an [[outbox]] that has the key `table`"));
+        let cause = "walpost prunes only an [[outbox]] that has the key `table`";
+        return Err(CommandError::usage(Problem::new(codes::USAGE, "there is no table to prune").cause(cause)));
     }
     if settings.reads(Input::Pattern) {
         report!("note: tables that match a table_pattern are not pruned");
@@ -89,20 +92,23 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
 
 fn validate(settings: &Settings, request: Request<'_>) -> Result<(), CommandError> {
     let outboxes = settings.outboxes();
-    let message = if request.outbox.is_some_and(|only| outboxes.iter().all(|outbox| outbox.table != *only)) {
-        "--outbox names no table of this file; correct the name, or use the file that lists the table"
+    let problem = if request.outbox.is_some_and(|only| outboxes.iter().all(|outbox| outbox.table != *only)) {
+        Problem::new(codes::USAGE, "--outbox names no table of this file")
+            .hint("correct the name, or use the file that lists the table")
     } else if !request.includes_unproven {
         return Ok(());
     } else if settings.is_polling() {
-        "in poll mode, a row's status shows whether it was sent; remove --include-unproven"
+        Problem::new(codes::USAGE, "in poll mode, a row's status shows whether it was sent")
+            .hint("remove --include-unproven")
     } else if request.older_than.is_zero() {
-        "--include-unproven needs an age other than \"published\" or zero; use an option such as --older-than 30d"
+        Problem::new(codes::USAGE, "--include-unproven needs an age other than \"published\" or zero")
+            .hint("use an option such as --older-than 30d")
     } else if request.outbox.is_none() && outboxes.iter().count() > 1 {
-        "--include-unproven works on one outbox; name it with --outbox TABLE"
+        Problem::new(codes::USAGE, "--include-unproven works on one outbox").hint("name it with --outbox TABLE")
     } else {
         return Ok(());
     };
-    Err(CommandError::usage(message))
+    Err(CommandError::usage(problem))
 }
 
 /// In the wrong time zone, rows expire hours too early or too late.
@@ -160,9 +166,9 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
     // One refusal stops the command before it changes any table.
     for target in targets.into_iter().collect::<Result<Vec<_>, _>>()? {
         if is_agreed {
-            target
-                .lock(&sql, || complain!("[waiting_for_prune] waiting for another prune of {}", target.name()))
-                .await?;
+            let what = format!("waiting for another prune of {}", target.name());
+            let waiting = Problem::new(codes::WAITING_FOR_PRUNE, what);
+            target.lock(&sql, || output::error_line(waiting.to_line())).await?;
         }
         let spinner = progress::wait("counting the expired rows");
         let tally = target.tally(&sql).await?;

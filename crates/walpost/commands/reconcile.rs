@@ -5,7 +5,9 @@ mod publish;
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use walpost_core::codes;
 use walpost_core::continuity::PlanNotice;
+use walpost_core::problem::Problem;
 
 use super::counted;
 use crate::compare::Report;
@@ -17,6 +19,7 @@ use crate::operations::long_reads;
 use crate::operations::recovering::continuity;
 pub(crate) use crate::operations::recovering::reconcile::Reconcile;
 use crate::operations::recovering::reconcile::{Comparison, Gaps, compare, matching};
+use crate::output;
 
 /// Prints the comparison, and publishes the missing events on request.
 pub(crate) async fn reconcile(settings: Settings, options: Reconcile) -> Outcome {
@@ -73,10 +76,11 @@ async fn print_and_publish(comparison: &mut Comparison, options: &Reconcile) -> 
     report!("compared the rows of {} {} with {topics}", counted(tables.len() as u64, "table"), options.selection());
     report.print();
     if options.include_unverifiable {
-        report!(
-            "warning: [reconcile_unverifiable] the broker may already have had and removed these events; on a \
-             compacted topic, an old event replaces the latest value of its key"
-        );
+        output::report_warning(Problem::new(
+            codes::RECONCILE_UNVERIFIABLE,
+            "the broker may already have had and removed these events; on a compacted topic, an old event replaces the \
+             latest value of its key",
+        ));
     }
     let published = match options.publishes {
         Some(is_agreed) => publish::missing(sql, settings, tables, missing, checklist, options, is_agreed).await?,

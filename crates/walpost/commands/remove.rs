@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::dlq::admin::State;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::removal::Removal;
 use walpost_postgres::admin::{inspect, repair};
@@ -50,8 +52,9 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     refuse_foreign_code(sql, settings).await?;
     let removal = Removal { session: sql, relay: settings.name(), source: publisher::source(settings) };
     if let Some(other) = removal.namesakes().await?.first() {
-        let message = format!("[remove_refused] this would remove a part of {other}; correct name or source.slot");
-        return Err(CommandError::with_message(Exit::SourceRefused, message));
+        let what = format!("this would remove a part of {other}");
+        let problem = Problem::new(codes::REMOVE_REFUSED, what).hint("correct name or source.slot");
+        return Err(CommandError::refusal(problem));
     }
     let has_slot = has_idle_slot(sql, settings).await?;
     let deletes = removal.deletes().await?;
@@ -70,18 +73,19 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
         Err(error) => CommandError::from(error).to_line(),
     };
     if !loss.is_empty() {
-        output::report(Hint::new("warning: [remove_loses_events] events may stay unpublished: ").append(loss));
+        let warning = Problem::new(codes::REMOVE_LOSES_EVENTS, "events may stay unpublished");
+        // The losses contain commands, which only a hint keeps whole.
+        output::report(Hint::new("warning: ").append(warning.to_line()).text(": ").append(loss));
         for outbox in settings.all_outboxes().iter() {
             for other in removal.readers_of(&outbox.table.to_string()).await? {
-                report!("warning: [remove_loses_events] {other} could then prune their rows from {}", outbox.table);
+                let what = format!("{other} could then prune their rows from {}", outbox.table);
+                output::report_warning(Problem::new(codes::REMOVE_LOSES_EVENTS, what));
             }
         }
         if !options.accept_loss {
-            let message = format!(
-                "[remove_refused] nothing was removed; add --accept-loss, or publish those events first with: {}",
-                crate::hint::command("run --drain")
-            );
-            return Err(CommandError::with_message(Exit::SourceRefused, message));
+            let hint = Hint::new("add --accept-loss, or publish those events first with: ").walpost("run --drain");
+            let problem = Problem::new(codes::REMOVE_REFUSED, "nothing was removed").hint(hint);
+            return Err(CommandError::refusal(problem));
         }
     }
     if !options.yes {
@@ -118,9 +122,9 @@ async fn has_idle_slot(sql: &sql::Session, settings: &Settings) -> Result<bool, 
         repair::lock(sql, source.slot()).await?.is_err() || slot.as_ref().is_some_and(|slot| slot.active_pid.is_some())
     };
     if is_running {
-        let message =
-            "[remove_refused] an instance of the relay is running, or has just been killed; stop them all first";
-        return Err(CommandError::with_message(Exit::SlotBusy, message));
+        let what = "an instance of the relay is running, or has just been killed";
+        let problem = Problem::new(codes::REMOVE_REFUSED, what).hint("stop them all first");
+        return Err(CommandError::new(Exit::SlotBusy, problem));
     }
     Ok(slot.is_some())
 }
@@ -158,8 +162,8 @@ async fn losses(settings: &Settings, removal: &Removal<'_>, has_slot: bool) -> R
 async fn drop_dead_letters(settings: &Settings, removal: &Removal<'_>) -> Result<(), SetupError> {
     // A copy of the database may be unable to reach the DLQ topic.
     if let Err(error) = discarded::record_drops(removal.session, settings, &State::OPEN).await {
-        let warning = Hint::new("warning: [replay_drops_unknown] cannot record the dead letters as drops: ");
-        output::report(warning.append(CommandError::from(error).to_line()));
+        let warning = Problem::new(codes::REPLAY_DROPS_UNKNOWN, "cannot record the dead letters as drops");
+        output::report_warning(warning.because(Problem::joined(&CommandError::from(error).problems)));
     }
     Ok(removal.drop_dead_letters().await?)
 }

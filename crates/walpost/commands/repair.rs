@@ -22,6 +22,7 @@ use crate::operations::history::Audit;
 use crate::operations::long_reads;
 use crate::operations::recovering::lost_slot::{Diagnosis, Fill};
 use crate::operations::setting_up::patterns;
+use crate::output;
 use crate::runtime::fill::RepairLock;
 
 /// The arguments of `walpost repair`.
@@ -67,9 +68,9 @@ async fn run(configured: &Settings, request: Repair, audit: &Audit<'_>) -> Outco
     if let Some(warning) = &diagnosis.stale_warning {
         // A report may use a checkpoint that could be stale, but a recovery option must not.
         if request.way.is_some() {
-            return Err(CommandError::with_message(Exit::Unreachable, warning));
+            return Err(CommandError::new(Exit::Unreachable, warning));
         }
-        complain!("{warning}");
+        output::error_line(warning.to_line());
     }
     match request.way {
         None => show::report(&settings, &diagnosis, &request).await,

@@ -29,16 +29,15 @@ use super::counted;
 use super::resend::{Sorted, Spool};
 use crate::backends::discards;
 use crate::config::Settings;
-use crate::operations::monitoring::slot_copy;
-use crate::operations::recovering::continuity::checklist::Checklist;
-use crate::operations::recovering::continuity::closing::Closing;
-use crate::operations::recovering::continuity::report;
-
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
 use crate::operations::history::{Audit, Entry};
 use crate::operations::long_reads;
+use crate::operations::monitoring::slot_copy;
 use crate::operations::reading::selection;
+use crate::operations::recovering::continuity::checklist::Checklist;
+use crate::operations::recovering::continuity::closing::Closing;
+use crate::operations::recovering::continuity::report;
 use crate::operations::setting_up::patterns;
 use crate::output;
 
@@ -143,11 +142,9 @@ async fn review(
     if ids == 0 && !request.is_of_gap {
         plan::warn_about_missing_rows(settings, request, plans);
     } else if tally.events() < ids {
-        let warning = Hint::new(
-            "warning: [replay_incomplete] some IDs have no row that can be resent; for their state and their exact \
-             spelling, pass the same --id options to ",
-        );
-        output::error_line(warning.walpost("explain"));
+        let hint =
+            Hint::new("for their state and their exact spelling, pass the same --id options to ").walpost("explain");
+        output::warning(&Problem::new(codes::REPLAY_INCOMPLETE, "some IDs have no row that can be resent").hint(hint));
     }
     reject_bad_rows(tally, request)?;
     if tally.events() > 0 {
@@ -193,7 +190,7 @@ fn remaining_records<'a>(spool: &'a mut Spool, progress: &Progress) -> Result<So
         let failure = Problem::new(codes::REPLAY_NOT_RESUMABLE, "cannot resume, so nothing was sent")
             .cause("the selected rows do not start with those that this replay has sent")
             .hint("check --key. If rows were pruned or changed, start a new replay");
-        return Err(CommandError::because(Exit::Usage, failure));
+        return Err(CommandError::usage(failure));
     }
     Ok(records)
 }
@@ -201,10 +198,10 @@ fn remaining_records<'a>(spool: &'a mut Spool, progress: &Progress) -> Result<So
 /// Skipping a row would leave a hole in its key's events.
 fn reject_bad_rows(tally: &Tally, request: &Request) -> Result<(), CommandError> {
     let Some(reason) = &tally.first_error else { return Ok(()) };
-    let failure = Problem::new(codes::REPLAY_BAD_ROWS, "the current configuration rejects some rows").cause(reason);
+    let failure = Problem::new(codes::REPLAY_BAD_ROWS, "the current configuration rejects some rows").because(reason);
     if request.skips_bad {
         output::warning(&failure);
         return Ok(());
     }
-    Err(CommandError::because(Exit::BadRow, failure.hint("nothing was sent. Fix the configuration, or add --skip-bad")))
+    Err(CommandError::new(Exit::BadRow, failure.also("nothing was sent. Fix the configuration, or add --skip-bad")))
 }

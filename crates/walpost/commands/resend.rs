@@ -14,11 +14,12 @@ use walpost_core::delivery::resender::Resender;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::port::{Sink as _, Window};
-use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::{Problem, Reason};
 use walpost_core::record::Record;
 use walpost_core::util::backoff::Backoff;
 
+use super::system_error;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
@@ -42,7 +43,15 @@ const MAX_REJECTIONS: u32 = 4;
 /// Why the sending stops early.
 pub(super) struct Interruption {
     pub(super) exit: Exit,
-    pub(super) cause: String,
+    pub(super) cause: Reason,
+}
+
+impl Interruption {
+    /// Returns the error of the command. The next step of the cause comes before that of `failure`.
+    pub(super) fn into_error(self, failure: Problem) -> CommandError {
+        let last_step = failure.hint.clone();
+        CommandError::new(self.exit, failure.without_hint().caused_by(self.cause).also(last_step))
+    }
 }
 
 pub(super) struct Sender<'a> {
@@ -65,10 +74,10 @@ impl<'a> Sender<'a> {
             partitions::load(&settings.connect(STATEMENT_TIMEOUT).await?, settings).await?;
         }
         log::start(settings.log());
-        let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+        let stop = Stop::listen().map_err(|error| system_error(&error))?;
         let sink = SelectedSink::open_without_transactions(settings);
         Ok(Self {
-            sink: sink.map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?,
+            sink: sink.map_err(|failure| CommandError::new(Exit::SinkRefused, failure))?,
             resender: Resender::new(position.get(), settings.limits().rate()),
             backoff: Backoff::new(settings.retry().initial(), settings.retry().max(), seed()),
             rejections: 0,
@@ -115,8 +124,8 @@ impl<'a> Sender<'a> {
             if self.resender.has_failed() {
                 self.recover().await?;
             }
-            if let Some(reason) = self.sink.outage().filter(|_| was_reachable) {
-                output::error_line(Hint::new("warning: waiting for the sink: ").append(Hint::parse(reason)));
+            if let Some(outage) = self.sink.outage().filter(|_| was_reachable) {
+                output::error_line(Hint::new("warning: waiting for the sink: ").append(outage.to_line()));
             }
             was_reachable = self.sink.outage().is_none();
         }
@@ -136,7 +145,7 @@ impl<'a> Sender<'a> {
         // A sink that is always ready would keep the signals and the tracker from running.
         tokio::task::yield_now().await;
         if self.stop.is_asked() {
-            return Err(Interruption { exit: Exit::ForcedStop, cause: "a signal stopped it".to_owned() });
+            return Err(Interruption { exit: Exit::ForcedStop, cause: "a signal stopped it".into() });
         }
         self.sink.fatal_error().map_or(Ok(()), |failure| Err(self.interruption(failure)))
     }
@@ -152,7 +161,7 @@ impl<'a> Sender<'a> {
         {
             let id = EventLabel::default().or(Some(&record)).message_id.unwrap_or_default();
             let what = format!("skipping the event {id:?}");
-            output::warning(&Problem::new(codes::REPLAY_BAD_ROWS, what).cause(failure.reason));
+            output::warning(&Problem::new(codes::REPLAY_BAD_ROWS, what).because(failure));
             self.skipped += 1;
             return Ok(());
         }
@@ -161,19 +170,19 @@ impl<'a> Sender<'a> {
         if failure.class == Class::Configuration || self.rejections == MAX_REJECTIONS {
             return Err(self.interruption(failure));
         }
-        output::error_line(Hint::new("warning: retrying: ").append(Hint::parse(&failure.reason)));
+        output::error_line(Hint::new("warning: retrying: ").append(failure.problem.to_line()));
         let _ = timeout(self.backoff.next_wait(), self.stop.asked()).await;
         Ok(())
     }
 
     fn interruption(&self, failure: Failure) -> Interruption {
         let exit = if failure.class == Class::Row { Exit::BadRow } else { self.sink.exit() };
-        Interruption { exit, cause: failure.reason }
+        Interruption { exit, cause: Problem::from(failure).into() }
     }
 }
 
 impl From<CommandError> for Interruption {
     fn from(error: CommandError) -> Self {
-        Self { exit: error.exit, cause: error.to_string() }
+        Self { exit: error.exit, cause: error.problem().into() }
     }
 }

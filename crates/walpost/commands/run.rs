@@ -8,10 +8,11 @@ use tokio::sync::watch::Sender;
 use tokio::task::{LocalSet, spawn_local};
 use walpost_core::codes;
 use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::ConnectionSettings;
 
-use super::Outcome;
+use super::{Outcome, system_error};
 use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
@@ -106,7 +107,7 @@ async fn relay_until(
 fn ended_by_itself(end: End, exit: Exit) -> Outcome {
     let End::Drained(_) = end else { return Ok(exit) };
     let failure = Problem::new(codes::STOP_INCOMPLETE, "stopped before the drain had finished");
-    Err(CommandError::because(Exit::ForcedStop, failure.hint("the next run publishes the rest")))
+    Err(CommandError::new(Exit::ForcedStop, failure.hint("the next run publishes the rest")))
 }
 
 async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Sender<bool>) -> Outcome {
@@ -139,10 +140,9 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
         Err(error) if is_drain => tracing::debug!(%error, "draining without the HTTP endpoints"),
         started => started?,
     }
-    let stop = Stop::listen_with(stopper).map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    let stop = Stop::listen_with(stopper).map_err(|error| system_error(&error))?;
     spawn_local(start_deadline(stop.clone(), settings.stop_timeout()));
-    let mut sink =
-        SelectedSink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
+    let mut sink = SelectedSink::open(&settings).map_err(|failure| CommandError::new(Exit::SinkRefused, failure))?;
     retention::start(&settings, &status)?;
     dlq_age::start(&settings, &status)?;
     crate::runtime::reconcile::start(&settings, &status)?;
@@ -207,8 +207,7 @@ fn describe_database(connection: &ConnectionSettings) -> String {
 /// A busy address stops the start, because failures of an unmonitored relay would go unnoticed.
 fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandError> {
     let Some(listen) = settings.http().listen() else { return Ok(()) };
-    let listen_error =
-        |error: std::io::Error| CommandError::with_message(Exit::Configuration, cannot_listen(listen, &error));
+    let listen_error = |error: std::io::Error| CommandError::new(Exit::Configuration, cannot_listen(listen, &error));
     let listener = server::bind(listen).map_err(listen_error)?;
     let address = listener.local_addr().map_err(listen_error)?;
     let source = settings.source();
@@ -226,25 +225,19 @@ fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandE
         route: Some(Route::of(settings)),
         dead_letters: Some(crate::operations::monitoring::dlq_listing::cache(settings)),
     };
-    server::spawn(listener, status.clone(), about, probe, options)
-        .map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    server::spawn(listener, status.clone(), about, probe, options).map_err(|error| system_error(&error))?;
     tracing::info!(code = "http_listening", %address, "serving the status page, /metrics, /livez and /readyz");
     Ok(())
 }
 
-fn cannot_listen(listen: SocketAddr, error: &std::io::Error) -> String {
-    match error.kind() {
-        std::io::ErrorKind::AddrInUse => {
-            let other = SocketAddr::new(listen.ip(), listen.port().checked_add(1).unwrap_or(9464));
-            format!(
-                "[http_address_in_use] cannot listen on {listen} (http.listen): the address is in use by another \
-                 process; set [http] listen = \"{other}\" or \"off\", or find the process with: fuser -n tcp {}",
-                listen.port()
-            )
-        }
-        _ => format!(
-            "[http_listen_failed] cannot listen on {listen} (http.listen): {error}; use a local address and port, \
-             such as \"127.0.0.1:9464\", or \"off\""
-        ),
+fn cannot_listen(listen: SocketAddr, error: &std::io::Error) -> Problem {
+    let what = format!("cannot listen on {listen} (http.listen)");
+    if error.kind() != std::io::ErrorKind::AddrInUse {
+        let hint = "use a local address and port, such as \"127.0.0.1:9464\", or \"off\"";
+        return Problem::new(codes::HTTP_LISTEN_FAILED, what).cause(error).hint(hint);
     }
+    let other = SocketAddr::new(listen.ip(), listen.port().checked_add(1).unwrap_or(9464));
+    let hint = Hint::new(format!("set [http] listen = \"{other}\" or \"off\", or find the process with: "))
+        .shell(format!("fuser -n tcp {}", listen.port()));
+    Problem::new(codes::HTTP_ADDRESS_IN_USE, what).cause("the address is in use by another process").hint(hint)
 }

@@ -25,7 +25,7 @@ use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
-use super::counted;
+use super::{counted, system_error};
 use crate::compare::{self, Ignored};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
@@ -92,7 +92,7 @@ async fn watch<'a>(settings: &Settings, options: &'a Shadow) -> Result<Tally<'a>
     let tally = Tally::new(repair::now(&sql).await?, topics, Excerpts { options, hides_values }, partitioner);
     let preview = Preview::new(settings.all_outboxes().clone());
     let mut watcher = Watcher { sql, slot, preview, reader, tally, limit: options.events };
-    let mut stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    let mut stop = Stop::listen().map_err(|error| system_error(&error))?;
     let seconds = options.duration.as_secs_f64();
     complain!(
         "watching the outbox for {seconds} s or {}; press Ctrl-C to finish early",

@@ -18,8 +18,7 @@ use delivery::Delivery;
 use problems::Problems;
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::poll::Summary;
@@ -29,7 +28,7 @@ use super::Outcome;
 use crate::checks::dlq::DlqStatus;
 use crate::checks::{self, Context, Position, Server, User};
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::Exit;
 use crate::operations::monitoring::endpoint::{self, Readiness};
 use crate::operations::monitoring::relay_problems;
 use crate::report::problems::Detail;
@@ -99,10 +98,11 @@ async fn unreadable_source(context: &Context, error: PostgresError) -> Finding {
         return checks::neighbours::unfinished(context, Severity::Error).await;
     }
     if let Some(observer) = context.observer().filter(|_| error.is_denied()) {
-        return checks::observer::blind(observer, "the state of the events").because(&chain(&error));
+        // The error's own next step is for the relay's role.
+        return checks::observer::blind(observer, "the state of the events").because(error.problem().without_hint());
     }
     let finding = Finding::error(codes::DATABASE_UNAVAILABLE, "", "cannot query the database", "");
-    finding.because(&CommandError::from(error).to_string())
+    finding.because(error)
 }
 
 /// Outlasts a brief lock.
@@ -132,7 +132,7 @@ impl Status<'_> {
         }
         if let Some(error) = report.failure {
             let finding = Finding::error(codes::CHECK_FAILED, "", "cannot finish the checks", "");
-            self.problems.add(finding.because(&chain(&error)));
+            self.problems.add(finding.because(error));
         }
     }
 

@@ -13,7 +13,6 @@ use printer::Printer;
 use table::Tables;
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::record::Record;
@@ -153,7 +152,8 @@ fn event_of(record: &Record) -> impl Ord + use<> {
 }
 
 fn announce(settings: &Settings) {
-    complain!("{} waiting for new events of {}; press Ctrl-C to stop", codes::TAILING, settings.outbox_names());
+    let what = format!("waiting for new events of {}", settings.outbox_names());
+    output::error_line(Problem::new(codes::TAILING, what).hint("press Ctrl-C to stop").to_line());
 }
 
 fn may_miss_rows(polled: Polled<'_>) -> Problem {
@@ -173,7 +173,7 @@ fn slot_lost(error: PostgresError) -> SetupError {
         return error.into();
     }
     let failure = Problem::new(codes::TAIL_INTERRUPTED, "lost the temporary slot, so no later event is shown")
-        .cause(chain(&error))
+        .because(error)
         .hint("run the command again. The server also drops the slot if nothing reads the output for a minute");
-    CommandError::because(Exit::Unreachable, failure).into()
+    CommandError::new(Exit::Unreachable, failure).into()
 }

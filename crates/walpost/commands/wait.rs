@@ -6,18 +6,18 @@ use tokio::time::timeout;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::{Problem, Reason};
 
 use super::Outcome;
 use crate::checks::{self, Context, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::monitoring::delivery::{OpenDeadLetters, Unsettled, Watch, no_relay};
+use crate::operations::monitoring::slot_copy;
 use crate::output;
 use crate::report::problems;
 use crate::telemetry::closed_route;
-
-use crate::operations::error::{SetupError, refuse_errors};
-use crate::operations::monitoring::slot_copy;
 
 /// How long a command that has timed out looks for a dead letter that explains it.
 const DEAD_LETTER_LIMIT: Duration = Duration::from_secs(2);
@@ -29,7 +29,7 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
         is_verified: false,
         is_connected: false,
         oldest: None,
-        cause: "the database has not answered".to_owned(),
+        cause: "the database has not answered".into(),
     };
     let outcome = timeout(limit, waiter.until_settled()).await;
     let is_settled = outcome.is_ok();
@@ -41,25 +41,24 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
     };
     if let Some(failure) = open.problem() {
         let hint = Hint::new("replay or drop the dead letters; to see why they failed, run: ").walpost("dlq list");
-        return Err(CommandError::because(Exit::Findings, failure.hint(hint)));
+        return Err(CommandError::new(Exit::Findings, failure.hint(hint)));
     }
     if !is_settled {
         let what = format!("some events are still waiting after {} s", limit.as_secs_f64());
-        let unsettled = Finding::error(codes::EVENTS_UNSETTLED, "", what, "");
+        let unsettled = Problem::new(codes::EVENTS_UNSETTLED, what);
         let closed = timeout(DEAD_LETTER_LIMIT, waiter.closed_route()).await.ok().flatten();
         let failure = if let Some(closed) = closed {
-            let cause = format!("{} {}", closed.code, closed.message_with_cause());
             let start = if waiter.is_connected {
                 Hint::default()
             } else {
                 Hint::new("no relay is connected, so also start one")
             };
-            unsettled.cause(cause).also(closed.hint).also(start)
+            unsettled.because(closed).also(start)
         } else {
             let hint = Hint::new("wait longer with --timeout, or run: ").walpost("status");
-            unsettled.because(&waiter.cause).also(hint)
+            unsettled.caused_by(waiter.cause).also(hint)
         };
-        return Err(CommandError::of_findings(Exit::ForcedStop, vec![failure]));
+        return Err(CommandError::new(Exit::ForcedStop, failure));
     }
     report!("no earlier event is waiting");
     Ok(Exit::Success)
@@ -71,7 +70,7 @@ struct Waiter {
     is_verified: bool,
     is_connected: bool,
     /// Why the command is still waiting.
-    cause: String,
+    cause: Reason,
     oldest: Option<Unsettled>,
 }
 
@@ -81,7 +80,7 @@ impl Waiter {
             match self.look().await {
                 Ok(Some(open)) => return Ok(open),
                 Ok(None) => {}
-                Err(error) if error.is_transient() => self.cause = CommandError::from(error).to_string(),
+                Err(error) if error.is_transient() => self.cause = CommandError::from(error).problem().into(),
                 Err(error) => return Err(error),
             }
             self.watch.pause().await;
@@ -101,8 +100,8 @@ impl Waiter {
         if let Some(oldest) = look.oldest {
             let relay = if is_connected { "a relay is connected" } else { no_relay(&self.settings) };
             self.cause = match &oldest {
-                Unsettled::Deferred(_) => format!("{relay}, and events are deferred"),
-                _ => format!("{relay}, and {oldest}"),
+                Unsettled::Deferred(_) => format!("{relay}, and events are deferred").into(),
+                _ => format!("{relay}, and {oldest}").into(),
             };
             self.oldest = Some(oldest);
             return Ok(None);
@@ -118,20 +117,17 @@ impl Waiter {
     }
 
     /// Returns the closed route that the oldest events wait for, if there is one.
-    async fn closed_route(&mut self) -> Option<Finding> {
+    async fn closed_route(&mut self) -> Option<Problem> {
         match self.oldest.as_ref()? {
-            Unsettled::Deferred(reason) => {
-                let finding = closed_route::deferred(String::new(), reason)?;
-                Some(Finding {
-                    code: codes::ROW_DEFERRED,
-                    message: format!("{} is closed", finding.subject),
-                    ..finding
-                })
+            Unsettled::Deferred(deferred) => {
+                let closed = closed_route::with_command(&self.settings, deferred.problem());
+                let explained = closed_route::deferred(closed.what.clone(), &closed);
+                Some(Problem { code: closed.code, ..explained.problem })
             }
             Unsettled::Row(_) => {
                 let reason = self.watch.retry_reason().await.ok()??;
                 let finding = Finding::error(codes::POLL_ROWS_RETRYING, "", "the relay retries rows", "");
-                Some(closed_route::explain(finding, &reason, "the events then go out by themselves"))
+                Some(closed_route::explain(finding, &reason, "the events then go out by themselves").problem)
             }
             _ => None,
         }

@@ -1,6 +1,7 @@
 //! The parts of a comparison that only Kafka needs.
 
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_kafka::{Consumed, ReadError, TopicReader};
 
 use super::{Fingerprint, Header, ID_HEADER, comparable, hashes, header, identity};
@@ -36,15 +37,14 @@ pub(crate) fn foreign_headers<'a>(headers: &[Header<'a>]) -> Vec<Header<'a>> {
 /// Returns a reader for the sink's topics.
 pub(crate) fn topic_reader(settings: &Settings) -> Result<TopicReader, CommandError> {
     let Some(kafka) = settings.kafka() else {
-        let message = "[config_conflict] there are no topics to compare with: sink.type is not \"kafka\"";
-        return Err(CommandError::with_message(Exit::Configuration, message));
+        let message = Problem::new(codes::CONFIG_CONFLICT, "there are no topics to compare with")
+            .cause("sink.type is not \"kafka\"");
+        return Err(CommandError::new(Exit::Configuration, message));
     };
     TopicReader::new(kafka).map_err(|error| read_error(&error))
 }
 
 pub(crate) fn read_error(error: &ReadError) -> CommandError {
-    let hint =
-        if matches!(error, ReadError::Forbidden { .. }) { "; grant it Describe and Read on the topic" } else { "" };
     let exit = if error.is_retried() { Exit::Unreachable } else { Exit::SinkRefused };
-    CommandError::with_message(exit, chain(error) + hint)
+    CommandError::new(exit, error)
 }

@@ -1,5 +1,7 @@
 //! Names the spaces and quotes that become part of a value by mistake.
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_postgres::ConnectionSettings;
 
 use super::environment::Environment;
@@ -33,11 +35,14 @@ pub(super) fn check_credential<T>(noun: &str, value: &str, field: &Field<T>, fin
     }
 }
 
-fn credential_warning(noun: &str, value: &str) -> Option<String> {
-    Some(format!(
-        "[config_credential_padded] the {noun} {}, and walpost sends it unchanged; if the login fails, correct the value",
-        surroundings(value)?
-    ))
+fn credential_warning(noun: &str, value: &str) -> Option<Problem> {
+    Some(
+        Problem::new(
+            codes::CONFIG_CREDENTIAL_PADDED,
+            format!("the {noun} {}, and walpost sends it unchanged", surroundings(value)?),
+        )
+        .hint("if the login fails, correct the value"),
+    )
 }
 
 /// Checks the credentials in the configuration's own values, which may come from variables or files.

@@ -1,5 +1,6 @@
 //! Rejects the removed key `constant_headers`, and prints the lines of `[outbox.headers]` that replace it.
 
+use crate::config::problems::unknown_key;
 use toml::de::DeTable;
 use walpost_core::util::quoting::{toml_key, toml_string};
 
@@ -29,12 +30,9 @@ pub(super) fn reject(root: &DeTable<'_>, outbox: &DeTable<'_>, section: &str, re
         let shown = hider.hide(&join("outbox.headers", &header.name), &text);
         lines.push(format!("{} = {}", toml_key(&header.name), toml_string(&shown)));
     }
-    let mut reason = format!(
-        "[config_unknown_key] this key was removed; write these lines at the top of [outbox.headers] instead: {}",
-        lines.join(", ")
-    );
-    if reason.contains("***") {
-        reason.push_str(" (*** hides a value that may be a secret)");
+    let mut hint = format!("write these lines at the top of [outbox.headers] instead: {}", lines.join(", "));
+    if hint.contains("***") {
+        hint.push_str(" (*** hides a value that may be a secret)");
     }
-    reader.error(&path, key, reason);
+    reader.error(&path, key, unknown_key("this key was removed").hint(hint));
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::text_file;
 use walpost_events::contract::Files;
 
@@ -19,20 +21,17 @@ const MAX_REPEATED_BYTES: usize = 16 << 20;
 
 /// Reads every `.json` file in and below a directory. Skips hidden entries, such as the versions of a Kubernetes
 /// `ConfigMap`, whose visible files are links to them.
-pub(crate) fn read(directory: &Path) -> Result<Files, String> {
-    let unreadable = |path: &Path, cause: &io::Error| {
-        let cause = cause.to_string();
-        let (_, cause) = walpost_core::diagnostics::code::split(&cause);
-        format!("[contract_unreadable] cannot read {}: {cause}", input::shown(path))
-    };
+pub(crate) fn read(directory: &Path) -> Result<Files, Problem> {
+    let cannot_read =
+        |path: &Path| Problem::new(codes::CONTRACT_UNREADABLE, format!("cannot read {}", input::shown(path)));
+    let unreadable = |path: &Path, cause: &io::Error| cannot_read(path).caused_by(cause);
     let root = directory.canonicalize().map_err(|error| unreadable(directory, &error))?;
     if !root.is_dir() {
-        return Err(unreadable(
-            directory,
-            &io::Error::other("it is a file; name the directory that holds the schemas"),
-        ));
+        return Err(cannot_read(directory).cause("it is a file").hint("name the directory that holds the schemas"));
     }
-    let (mut files, mut directories, mut count) = (Files::new(), vec![String::new()], 0);
+    let mut files = Files::new();
+    let mut directories = vec![String::new()];
+    let mut count = 0;
     let mut targets = BTreeSet::new();
     let mut repeated_bytes = 0;
     while let Some(prefix) = directories.pop() {
@@ -42,7 +41,7 @@ pub(crate) fn read(directory: &Path) -> Result<Files, String> {
             let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
             count += 1;
             if count > MAX_ENTRIES {
-                return Err(unreadable(directory, &io::Error::other(format!("it has more than {MAX_ENTRIES} files"))));
+                return Err(cannot_read(directory).cause(format!("it has more than {MAX_ENTRIES} files")));
             }
             let is_json = Path::new(&name).extension().is_some_and(|extension| extension == "json");
             if name.starts_with('.') || !(is_json || path.is_dir()) {
@@ -50,8 +49,9 @@ pub(crate) fn read(directory: &Path) -> Result<Files, String> {
             }
             let target = path.canonicalize().map_err(|error| unreadable(&path, &error))?;
             if !target.starts_with(&root) {
-                let cause = "it is a link that leaves the contract directory; copy its target into the directory";
-                return Err(unreadable(&path, &io::Error::other(cause)));
+                return Err(cannot_read(&path)
+                    .cause("it is a link that leaves the contract directory")
+                    .hint("copy its target into the directory"));
             }
             if target.is_dir() {
                 directories.push(format!("{prefix}{name}/"));
@@ -65,7 +65,7 @@ pub(crate) fn read(directory: &Path) -> Result<Files, String> {
                 }
                 if repeated_bytes > MAX_REPEATED_BYTES {
                     let cause = format!("its links repeat more than {} MiB of files", MAX_REPEATED_BYTES >> 20);
-                    return Err(unreadable(directory, &io::Error::other(cause)));
+                    return Err(cannot_read(directory).cause(cause));
                 }
                 files.insert(format!("{prefix}{name}"), content);
             }

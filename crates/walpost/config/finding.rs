@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use walpost_core::diagnostics::code;
+use walpost_core::codes;
+use walpost_core::problem::{Problem, Reason};
 
 /// How many errors are reported for one file. A file with more is almost certainly the wrong file.
 pub(super) const MAX_ERRORS: usize = 100;
@@ -38,20 +39,26 @@ pub(crate) struct KeyFinding {
     pub key: String,
     /// The position in the file, or `None` if there is none, as for a missing section.
     pub place: Option<Place>,
-    /// The problem and how to fix it. Starts with a [code], and never contains a secret.
-    pub reason: String,
+    /// What is wrong, and how to fix it. It never contains a secret.
+    pub problem: Problem,
+}
+
+impl KeyFinding {
+    /// Returns whether it is about a variable or a file that this machine lacks.
+    pub(crate) fn is_missing_secret(&self) -> bool {
+        [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE].contains(&self.problem.code)
+    }
+
+    /// Returns the start of its line, as in `3:8: source.slot: `. The position and the key may each be missing.
+    pub(crate) fn location(&self) -> String {
+        let place = self.place.map(|Place { line, column }| format!("{line}:{column}: ")).unwrap_or_default();
+        if self.key.is_empty() { place } else { format!("{place}{}: ", self.key) }
+    }
 }
 
 impl fmt::Display for KeyFinding {
-    /// Formats as `3:8: source.slot: reason`, omitting the position or the key if there is none.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(Place { line, column }) = self.place {
-            write!(f, "{line}:{column}: ")?;
-        }
-        if !self.key.is_empty() {
-            write!(f, "{}: ", self.key)?;
-        }
-        f.write_str(&self.reason)
+        write!(f, "{}{}", self.location(), self.problem)
     }
 }
 
@@ -80,15 +87,15 @@ impl Findings {
         self.errors.iter().any(|error| error.key.starts_with(prefix))
     }
 
-    pub(super) fn error(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<String>) {
+    /// Records an error. A reason without a code gets `config_invalid_value`.
+    pub(super) fn error(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<Reason>) {
         if self.errors.len() < MAX_ERRORS {
-            let reason = code::or_default("config_invalid_value", &reason.into());
-            self.errors.push(KeyFinding { key: key.into(), place, reason });
+            let problem = reason.into().or_code(codes::CONFIG_INVALID_VALUE);
+            self.errors.push(KeyFinding { key: key.into(), place, problem });
         } else if !self.is_full() {
-            let reason = format!(
-                "[config_too_many_errors] stopped after {MAX_ERRORS} errors; check that this is a walpost configuration"
-            );
-            self.errors.push(KeyFinding { key: String::new(), place: None, reason });
+            let problem = Problem::new(codes::CONFIG_TOO_MANY_ERRORS, format!("stopped after {MAX_ERRORS} errors"))
+                .hint("check that this is a walpost configuration");
+            self.errors.push(KeyFinding { key: String::new(), place: None, problem });
         }
     }
 
@@ -97,9 +104,10 @@ impl Findings {
         self.errors.len() > MAX_ERRORS
     }
 
-    pub(super) fn warn(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<String>) {
-        let reason = code::or_default("config_warning", &reason.into());
-        self.warnings.push(KeyFinding { key: key.into(), place, reason });
+    /// Records a warning. A reason without a code gets `config_warning`.
+    pub(super) fn warn(&mut self, key: impl Into<String>, place: Option<Place>, reason: impl Into<Reason>) {
+        let problem = reason.into().or_code(codes::CONFIG_WARNING);
+        self.warnings.push(KeyFinding { key: key.into(), place, problem });
     }
 
     pub(super) fn has_errors(&self) -> bool {
@@ -120,13 +128,8 @@ impl Findings {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// The file cannot be read.
-    #[error("[config_unreadable] cannot read the configuration file \"{}\"", .path.display())]
-    Unreadable {
-        /// The path of the file.
-        path: PathBuf,
-        /// The I/O error.
-        source: std::io::Error,
-    },
+    #[error("{0}")]
+    Unreadable(Box<Problem>),
     /// The file is invalid. Displays as one line per error.
     #[error("{}", lines(.path, .errors))]
     Invalid {

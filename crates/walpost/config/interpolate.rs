@@ -9,8 +9,12 @@
 use std::io;
 use std::path::Path;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+
 use super::environment::Environment;
 use super::finding::MAX_ERRORS;
+use super::problems::unreadable_file;
 
 /// The size limit of one string after its references were expanded.
 const MAX_VALUE_BYTES: usize = 4 << 20;
@@ -19,47 +23,58 @@ const MAX_VALUE_BYTES: usize = 4 << 20;
 pub(super) const MAX_TOTAL_BYTES: usize = 64 << 20;
 
 /// The reason why a reference cannot be expanded.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub(super) enum ExpandError {
     /// The environment variable is not set.
-    #[error(
-        "[config_variable_unset] the environment variable {0} is not set; \
-         set it, or give a default with ${{env:{0}:-…}}"
-    )]
     Unset(String),
     /// The closing brace is missing.
-    #[error("[config_reference_invalid] `${{` has no closing `}}`; close it, or use `$$` for a literal dollar sign")]
     Unclosed,
     /// The reference names neither a variable nor a file.
-    #[error(
-        "[config_reference_invalid] `${{{0}}}` is neither a variable (letters, digits and _, as in ${{PGPASSWORD}}) \
-         nor a file (${{file:/path}}); use `$${{` for a literal `${{`"
-    )]
     Unknown(String),
     /// The references make one string too large.
-    #[error(
-        "[config_too_large] the references expand this value to more than {} MiB; name each file only once",
-        MAX_VALUE_BYTES >> 20
-    )]
     ValueTooLarge,
     /// They make the whole configuration too large.
-    #[error(
-        "[config_too_large] the references expand the configuration to more than {} MiB; include fewer or smaller files",
-        MAX_TOTAL_BYTES >> 20
-    )]
     TotalTooLarge,
     /// The file cannot be read.
-    #[error(
-        "[config_file_unreadable] cannot read the file {path}: {cause}; \
-         check that it exists and that this user can read it"
-    )]
     Unreadable {
         /// The path as written in the reference.
         path: String,
-        /// The I/O error. It is part of the message because the caller does not print the source chain.
+        /// The I/O error.
         cause: io::Error,
     },
 }
+
+impl ExpandError {
+    fn problem(&self) -> Problem {
+        match self {
+            Self::Unset(name) => {
+                Problem::new(codes::CONFIG_VARIABLE_UNSET, format!("the environment variable {name} is not set"))
+                    .hint(format!("set it, or give a default with ${{env:{name}:-…}}"))
+            }
+            Self::Unclosed => Problem::new(codes::CONFIG_REFERENCE_INVALID, "`${` has no closing `}`")
+                .hint("close it, or use `$$` for a literal dollar sign"),
+            Self::Unknown(reference) => {
+                let what = format!(
+                    "`${{{reference}}}` is neither a variable (letters, digits and _, as in ${{PGPASSWORD}}) nor a \
+                     file (${{file:/path}})"
+                );
+                Problem::new(codes::CONFIG_REFERENCE_INVALID, what).hint("use `$${` for a literal `${`")
+            }
+            Self::ValueTooLarge => {
+                let what = format!("the references expand this value to more than {} MiB", MAX_VALUE_BYTES >> 20);
+                Problem::new(codes::CONFIG_TOO_LARGE, what).hint("name each file only once")
+            }
+            Self::TotalTooLarge => {
+                let limit = MAX_TOTAL_BYTES >> 20;
+                let what = format!("the references expand the configuration to more than {limit} MiB");
+                Problem::new(codes::CONFIG_TOO_LARGE, what).hint("include fewer or smaller files")
+            }
+            Self::Unreadable { path, cause } => unreadable_file(format_args!("the file {path}"), cause),
+        }
+    }
+}
+
+walpost_core::error_with_problem!(ExpandError);
 
 /// Returns `text` with all references expanded.
 ///

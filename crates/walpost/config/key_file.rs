@@ -3,13 +3,16 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_events::Key;
 
 use super::environment::Environment;
+use super::problems::unreadable_file;
 use crate::input;
 
 /// Reads a key, whose ID is the file's name without `.key`. The error never contains the key.
-pub(crate) fn read(path: &Path, env: &dyn Environment) -> Result<Key, String> {
+pub(crate) fn read(path: &Path, env: &dyn Environment) -> Result<Key, Problem> {
     // A name without a directory or an extension may be the key itself.
     let is_shown = path.to_string_lossy().contains(['/', '.']) || path.exists();
     let shown = if is_shown { input::shown(path) } else { "the file".to_owned() };
@@ -17,12 +20,8 @@ pub(crate) fn read(path: &Path, env: &dyn Environment) -> Result<Key, String> {
     let text = env
         .read(path)
         .or_else(|error| if error.kind() == ErrorKind::InvalidData { Ok(String::new()) } else { Err(error) });
-    let text = text.map_err(|cause| {
-        format!(
-            "[config_file_unreadable] cannot read {shown}: {cause}; check that it exists and that this user can read it"
-        )
-    })?;
+    let text = text.map_err(|cause| unreadable_file(&shown, &cause))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     Key::parse(name.strip_suffix(".key").unwrap_or(&name), &text)
-        .map_err(|reason| format!("[key_file_invalid] cannot use {shown}: {reason}"))
+        .map_err(|reason| Problem::new(codes::KEY_FILE_INVALID, format!("cannot use {shown}")).cause(reason))
 }

@@ -5,8 +5,11 @@
 
 use std::borrow::Cow;
 
+use crate::config::problems::unknown_key;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::text_file::without_final_newline;
 use walpost_postgres::ConnectionSettings;
 
@@ -98,9 +101,9 @@ impl Overrides {
             if set(root, &path_of(&name), value, FIRST + overrides.names.len()).is_some() {
                 overrides.names.push(name);
             } else {
-                let reason = "[config_unknown_key] this variable names no section, so walpost ignores it; see \
-                              `walpost man --read configuration` for the names";
-                overrides.ignored.push(KeyFinding { key: name, place: None, reason: reason.to_owned() });
+                let reason = unknown_key("this variable names no section, so walpost ignores it")
+                    .hint("see `walpost man --read configuration` for the names");
+                overrides.ignored.push(KeyFinding { key: name, place: None, problem: reason });
             }
         }
         overrides.default_to_database_url(root, env);
@@ -115,12 +118,15 @@ impl Overrides {
         }
         let Some(url) = env.variable(DATABASE_URL).filter(|url| !url.is_empty()) else { return };
         if let Some(selector) = LIBPQ_SELECTORS.iter().find(|name| env.variable(name).is_some()) {
-            let reason = format!(
-                "[database_url_ignored] {selector} is set, so walpost ignores DATABASE_URL and its TLS settings; to \
-                 use that URL, set url = \"${{DATABASE_URL}}\" under [source]. To use libpq's variables, set url = \
-                 \"postgres://\""
+            let reason = Problem::new(
+                codes::DATABASE_URL_IGNORED,
+                format!("{selector} is set, so walpost ignores DATABASE_URL and its TLS settings"),
+            )
+            .hint(
+                "to use that URL, set url = \"${DATABASE_URL}\" under [source]. To use libpq's variables, set url = \
+                   \"postgres://\"",
             );
-            self.displaced_url = Some(KeyFinding { key: DATABASE_URL.to_owned(), place: None, reason });
+            self.displaced_url = Some(KeyFinding { key: DATABASE_URL.to_owned(), place: None, problem: reason });
             return;
         }
         let url = without_final_newline(&url).to_owned();

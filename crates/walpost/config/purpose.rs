@@ -6,7 +6,6 @@
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
-use walpost_core::codes;
 
 use super::finding::KeyFinding;
 use super::overrides;
@@ -58,7 +57,7 @@ impl Omitted {
     /// Returns the parts that have caused these errors, and that a command with this purpose does not use.
     pub(super) fn because_of(errors: &[KeyFinding], purpose: Purpose) -> Self {
         let mut omitted = Self::default();
-        for error in errors.iter().filter(|error| is_missing_secret(error)) {
+        for error in errors.iter().filter(|error| error.is_missing_secret()) {
             // The key of a value from a variable is followed by that variable's name.
             let key = error.key.split(" (from ").next().unwrap_or_default();
             if key.starts_with("sink.") && !purpose.uses_sink() {
@@ -123,9 +122,4 @@ impl Omitted {
             }
         }
     }
-}
-
-/// Returns whether an error is about a variable or a file that this machine lacks.
-pub(super) fn is_missing_secret(error: &KeyFinding) -> bool {
-    [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE].iter().any(|code| code.is_code_of(&error.reason))
 }

@@ -129,7 +129,8 @@ section! {
 
 choice! {
     /// The TLS mode of the PostgreSQL connection.
-    pub(super) enum SslMode ("`\"disable\"`, `\"allow\"`, `\"prefer\"`, `\"require\"`, `\"verify-ca\"` or `\"verify-full\"`") {
+    pub(super) enum SslMode ("`\"disable\"`, `\"allow\"`, `\"prefer\"`, `\"require\"`, `\"verify-ca\"` or \
+                              `\"verify-full\"`") {
         Disable = "disable",
         Allow = "allow",
         Prefer = "prefer",

@@ -1,7 +1,10 @@
 //! Walks the TOML syntax tree key by key and collects all errors. A derived deserializer would stop at the first one.
 
+use crate::config::problems::{unknown_key, wrong_type};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+use walpost_core::problem::Problem;
+use walpost_core::problem::Reason;
 use walpost_core::util::nearest::nearest;
 
 use super::environment::Environment;
@@ -42,7 +45,7 @@ impl<'a> TomlReader<'a> {
         Some(Place { line, ..Place::of(self.text.get(start..)?, byte - start) })
     }
 
-    pub(super) fn error<T>(&mut self, key: &str, at: &Spanned<T>, reason: impl Into<String>) {
+    pub(super) fn error<T>(&mut self, key: &str, at: &Spanned<T>, reason: impl Into<Reason>) {
         let place = self.place(at);
         self.findings.error(key, place, reason);
     }
@@ -54,7 +57,7 @@ impl<'a> TomlReader<'a> {
         match value.get_ref() {
             DeValue::Table(table) => Some(table),
             other => {
-                let reason = format!("[config_wrong_type] expected the section [{name}], found {}", type_name(other));
+                let reason = wrong_type(format!("expected the section [{name}], found {}", type_name(other)));
                 self.error(name, value, reason);
                 None
             }
@@ -70,7 +73,7 @@ impl<'a> TomlReader<'a> {
         let Some((_, value)) = root.iter().find(|(key, _)| key.get_ref() == last_part(name)) else { return Vec::new() };
         let DeValue::Array(elements) = value.get_ref() else {
             let reason =
-                format!("[config_wrong_type] expected a repeatable section; write [[{name}]] with double brackets");
+                wrong_type("expected a repeatable section").hint(format!("write [[{name}]] with double brackets"));
             self.error(name, value, reason);
             return Vec::new();
         };
@@ -81,7 +84,7 @@ impl<'a> TomlReader<'a> {
                 other => self.error(
                     name,
                     element,
-                    format!("[config_wrong_type] expected a [[{name}]] section, found {}", type_name(other)),
+                    wrong_type(format!("expected a [[{name}]] section, found {}", type_name(other))),
                 ),
             }
         }
@@ -104,25 +107,25 @@ impl<'a> TomlReader<'a> {
 
     /// Builds the error for an unknown key. The hint gives the correct spelling, the correct section, or the valid
     /// keys.
-    fn unknown_key(&mut self, name: &str, section: &str, names: &[&'static str]) -> String {
+    fn unknown_key(&mut self, name: &str, section: &str, names: &[&'static str]) -> Problem {
         if let Some(option) = name.strip_prefix(DECIDE_PREFIX) {
             return super::settings::undecided(option);
         }
         if let Some(hint) = misplaced_key_hint(name, section) {
-            return format!("[config_unknown_key] unknown key; {hint}");
+            return unknown_key("unknown key").hint(hint);
         }
         if let Some(suggestion) = nearest(name, names.iter().copied()) {
             self.findings.mark_misspelled(join(section, suggestion));
-            return format!("[config_unknown_key] unknown key; did you mean `{suggestion}`?");
+            return unknown_key("unknown key").hint(format!("did you mean `{suggestion}`?"));
         }
         let elsewhere = self.known.iter().filter(|(section, key)| !section.is_empty() && *key == name);
         // A relay has only one sink, so the section of another cannot be the right place.
         let elsewhere = elsewhere.filter(|(other, _)| !(section.starts_with("sink.") && other.starts_with("[sink.")));
         // A section that is not nested is the more likely one.
         if let Some((section, key)) = elsewhere.min_by_key(|(section, _)| section.contains('.')) {
-            return format!("[config_unknown_key] unknown key in this section; move `{key}` under {section}");
+            return unknown_key("unknown key in this section").hint(format!("move `{key}` under {section}"));
         }
-        format!("[config_unknown_key] unknown key; the valid keys are {}", names.join(", "))
+        unknown_key("unknown key").hint(format!("the valid keys are {}", names.join(", ")))
     }
 
     /// Expands the references in a string. Records an error for each one that fails.
@@ -155,7 +158,7 @@ impl<'a> TomlReader<'a> {
             Err(errors) => errors,
         };
         for error in errors {
-            self.error(key, at, error.to_string());
+            self.error(key, at, Problem::from(error));
         }
         None
     }

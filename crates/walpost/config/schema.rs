@@ -161,7 +161,7 @@ mod tests {
                 let parent = if section.header.contains("[outbox.") { "[[outbox]]\n" } else { "" };
                 let file = format!("{parent}{}\n{name} = \"?\"", section.header);
                 let errors = crate::config::parse(&file, false, &Fake::default()).unwrap_err();
-                let listed = errors.iter().find_map(|error| error.reason.split_once("is not one of "));
+                let listed = errors.iter().find_map(|error| error.problem.what.split_once("is not one of "));
                 let listed = listed.and_then(|(_, rest)| rest.split(';').next());
                 assert_eq!(listed, Some(words.join(", ").as_str()), "{file}");
                 choices += 1;

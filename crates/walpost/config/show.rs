@@ -12,6 +12,7 @@ use walpost_core::router::outbox::Outbox;
 use walpost_core::util::quoting::{toml_key, toml_string};
 
 use self::secrets::Hider;
+use super::finding::KeyFinding;
 use super::overrides::Overrides;
 use super::raw::{self, Section};
 use super::reader::join;
@@ -26,14 +27,14 @@ const ORIGIN_COLUMN: usize = 60;
 /// The file is unreadable or invalid. A secret that this machine lacks is no error.
 pub(crate) fn render(path: &Path, env: &dyn Environment) -> Result<String, Error> {
     let loaded = match load(Purpose::Inspection, path, env) {
-        Err(Error::Invalid { errors, .. }) if errors.iter().any(super::purpose::is_missing_secret) => {
+        Err(Error::Invalid { errors, .. }) if errors.iter().any(KeyFinding::is_missing_secret) => {
             load(Purpose::Migration, path, env)?
         }
         loaded => loaded?,
     };
     let mut text = String::new();
     if !is_replaced_by_variables(path, env) {
-        text = env.read_configuration(path).map_err(|source| Error::Unreadable { path: path.to_owned(), source })?;
+        text = env.read_configuration(path).map_err(|cause| super::unreadable(path, &cause))?;
     }
     Ok(of_text(&text, &loaded.settings, env))
 }

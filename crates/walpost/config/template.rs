@@ -1,7 +1,10 @@
 //! Reads `[outbox.body]`, and the placeholders in it and in `[outbox.headers]`.
 
+use crate::config::problems::{out_of_range, wrong_type};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::router::shape::{Placeholder, Template};
 
 use super::reader::{TomlReader, join, type_name};
@@ -16,16 +19,18 @@ pub(super) enum Content {
 
 impl Content {
     /// Parses one placeholder, or a constant in which braces are doubled.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, Problem> {
         let inner = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
         if let Some(inner) = inner.filter(|inner| !inner.contains(['{', '}'])) {
-            let placeholder = parse_placeholder(inner).map_err(|reason| format!("[placeholder_invalid] {reason}"))?;
+            let placeholder =
+                parse_placeholder(inner).map_err(|reason| Problem::new(codes::PLACEHOLDER_INVALID, reason))?;
             return Ok(Self::Column(placeholder));
         }
         if text.replace("{{", "").replace("}}", "").contains(['{', '}']) {
-            let reason = "[placeholder_invalid] a placeholder must be the whole value, as in \"{order_id}\"; to join \
-                          texts, write the result into a column. For a literal brace, write {{ or }}";
-            return Err(reason.to_owned());
+            let reason =
+                Problem::new(codes::PLACEHOLDER_INVALID, "a placeholder must be the whole value, as in \"{order_id}\"")
+                    .hint("to join texts, write the result into a column. For a literal brace, write {{ or }}");
+            return Err(reason);
         }
         Ok(Self::Constant(text.replace("{{", "{").replace("}}", "}")))
     }
@@ -64,7 +69,7 @@ impl Value for Body {
     fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
         let DeValue::Table(table) = value.get_ref() else {
             let found = type_name(value.get_ref());
-            reader.error(key, value, format!("[config_wrong_type] expected the section [outbox.body], found {found}"));
+            reader.error(key, value, wrong_type(format!("expected the section [outbox.body], found {found}")));
             return None;
         };
         read_members(table, key, reader).map(Self)
@@ -101,7 +106,7 @@ fn read_template(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReade
         DeValue::Float(float) => {
             let digits = float.as_str().trim_start_matches('+').replace('_', "");
             if serde_json::from_str::<serde_json::Number>(&digits).is_err() {
-                reader.error(key, value, "[config_out_of_range] JSON has no such number; write it as a string");
+                reader.error(key, value, out_of_range("JSON has no such number").hint("write it as a string"));
                 return None;
             }
             Some(Template::Constant(digits))
@@ -126,7 +131,7 @@ mod tests {
         assert_eq!(Content::parse("{{id}}"), Ok(Content::Constant("{id}".to_owned())));
         assert_eq!(Content::parse("a|b"), Ok(Content::Constant("a|b".to_owned())));
         for text in ["order-{id}", "{a}{b}", "{id", "id}", "{}", "{id|upper}", "{id|}", "{now()}"] {
-            assert!(Content::parse(text).unwrap_err().starts_with("[placeholder_invalid]"), "{text}");
+            assert!(Content::parse(text).unwrap_err().to_string().starts_with("[placeholder_invalid]"), "{text}");
         }
     }
 }

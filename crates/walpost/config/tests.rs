@@ -33,7 +33,8 @@ fn parse_fake(text: &str) -> Result<Loaded, Vec<KeyFinding>> {
 fn with(source: &str, sections: &str) -> String {
     let sink = if sections.contains("[sink") { "" } else { STDOUT };
     format!(
-        "[source]\nurl = \"postgres://walpost@db/app\"\n{source}\n[[outbox]]\ntable = \"public.outbox\"\n{sections}\n{sink}"
+        "[source]\nurl = \"postgres://walpost@db/app\"\n{source}\n[[outbox]]\ntable = \
+             \"public.outbox\"\n{sections}\n{sink}"
     )
 }
 
@@ -52,7 +53,7 @@ fn all_references_together_have_a_size_limit() {
     let section = |number| format!("[[outbox]]\ntable = \"t{number}\"\ntime_column = \"${{file:/big}}\"\n");
     let sections: String = (0..900).map(section).collect();
     let errors = parse(&with("", &sections), false, &env).unwrap_err();
-    let too_large = errors.iter().filter(|error| error.reason.starts_with("[config_too_large]"));
+    let too_large = errors.iter().filter(|error| error.problem.to_string().starts_with("[config_too_large]"));
     assert_eq!(too_large.map(|error| error.key.as_str()).collect::<Vec<_>>(), ["outbox[64].time_column"]);
 }
 
@@ -161,8 +162,8 @@ fn url_and_keys_override_libpq_variables() {
 fn session_settings_follow_the_file() {
     let text = with(
         "wal_sender_timeout_ms = 2000",
-        "[limits]\nin_flight_records = 3\nin_flight_bytes = 4\n[retry]\ninitial_ms = 5\nmax_ms = 6\n[stop]\ntimeout_ms = 7\n\
-         [checkpoint]\ninterval_ms = 8\nevents = 9\nidle_interval_ms = 10\nidle_bytes = 11\nidle_max_age_ms = 12",
+        "[limits]\nin_flight_records = 3\nin_flight_bytes = 4\n[retry]\ninitial_ms = 5\nmax_ms = 6\n[stop]\ntimeout_ms \
+         = 7\n[checkpoint]\ninterval_ms = 8\nevents = 9\nidle_interval_ms = 10\nidle_bytes = 11\nidle_max_age_ms = 12",
     );
     let session = parse_fake(&text).unwrap().settings.session();
     assert_eq!((session.max_records, session.max_bytes), (3, 4));
@@ -237,7 +238,8 @@ fn debug_output_and_findings_hide_secrets() {
         .with_variable("PGPASSWORD", "hunter2-env")
         .with_variable("PW", "hunter2-var")
         .with_public_file("/pw", "hunter2-file\n");
-    let kafka = "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \"h\"\n\"security.protocol\" = \"sasl_ssl\"\n\"sasl.mechanism\" = \"PLAIN\"\n\"sasl.password\" = \"hunter2\"\n";
+    let kafka = "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \"h\"\n\"security.protocol\" = \
+                 \"sasl_ssl\"\n\"sasl.mechanism\" = \"PLAIN\"\n\"sasl.password\" = \"hunter2\"\n";
     let good = [
         format!("[source]\nurl = \"postgres://u:hunter2@h/d\"\n[[outbox]]\ntable = \"outbox\"\n{kafka}"),
         format!("[source]\nurl = \"postgres://u:${{PW}}@h/d\"\n[[outbox]]\ntable = \"outbox\"\n{kafka}"),
@@ -279,7 +281,9 @@ fn warns_about_world_readable_passwords() {
         with(
             "",
             &format!(
-                "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \"h\"\n\"security.protocol\" = \"sasl_ssl\"\n\"sasl.mechanism\" = \"PLAIN\"\n\"sasl.password\" = \"{password}\""
+                "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \
+                           \"h\"\n\"security.protocol\" = \"sasl_ssl\"\n\"sasl.mechanism\" = \
+                           \"PLAIN\"\n\"sasl.password\" = \"{password}\""
             ),
         )
     };
@@ -303,7 +307,7 @@ fn warns_about_world_readable_passwords() {
         let warnings = parse(&text, is_public, &env).unwrap().warnings;
         let keys: Vec<_> = warnings.iter().map(|warning| warning.key.as_str()).collect();
         assert_eq!(keys, Vec::from_iter(expected), "{text}");
-        assert!(warnings.iter().all(|warning| warning.reason.contains("chmod 600")), "{warnings:?}");
+        assert!(warnings.iter().all(|warning| warning.problem.to_string().contains("chmod 600")), "{warnings:?}");
     }
 }
 

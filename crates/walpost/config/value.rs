@@ -4,8 +4,11 @@
 
 use std::time::Duration;
 
+use crate::config::problems::{out_of_range, wrong_type};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::nearest::nearest;
 
 use super::finding::Place;
@@ -51,11 +54,7 @@ impl Value for Text {
                 unexpanded: unexpanded.clone().into_owned(),
             }),
             other => {
-                reader.error(
-                    key,
-                    value,
-                    format!("[config_wrong_type] expected a quoted string, found {}", type_name(other)),
-                );
+                reader.error(key, value, wrong_type(format!("expected a quoted string, found {}", type_name(other))));
                 None
             }
         }
@@ -83,14 +82,7 @@ impl Value for bool {
 
     fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
         let boolean = |value: &DeValue<'_>| value.as_bool();
-        scalar(
-            value,
-            key,
-            reader,
-            boolean,
-            |text| text.to_ascii_lowercase().parse().ok(),
-            "[config_wrong_type] expected true or false",
-        )
+        scalar(value, key, reader, boolean, |text| text.to_ascii_lowercase().parse().ok(), "expected true or false")
     }
 
     fn show(&self) -> String {
@@ -102,7 +94,7 @@ impl Value for u64 {
     const KIND: &'static str = "number";
 
     fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
-        let expected = "[config_wrong_type] expected a non-negative integer";
+        let expected = "expected a non-negative integer";
         scalar(value, key, reader, whole_number, |text| text.parse().ok(), expected)
     }
 
@@ -130,7 +122,7 @@ fn scalar<T>(
         other => from_toml(other),
     };
     if read.is_none() {
-        reader.error(key, value, expected);
+        reader.error(key, value, wrong_type(expected));
     }
     read
 }
@@ -149,8 +141,7 @@ impl Value for Millis {
     const KIND: &'static str = "milliseconds";
 
     fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
-        let expected =
-            "[config_wrong_type] expected a whole number of milliseconds, or a string such as \"5s\" (ms, s, m, h, d)";
+        let expected = "expected a whole number of milliseconds, or a string such as \"5s\" (ms, s, m, h, d)";
         let text = |text: &str| text.parse().ok().or_else(|| spelling::duration_millis(text));
         scalar(value, key, reader, whole_number, text, expected).map(Self)
     }
@@ -183,8 +174,7 @@ impl Value for Size {
     const KIND: &'static str = "size";
 
     fn read(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<Self> {
-        let expected = "[config_wrong_type] expected a number of bytes, or a string such as \"16MiB\" \
-                        (B, kB, MB, GB, KiB, MiB, GiB)";
+        let expected = "expected a number of bytes, or a string such as \"16MiB\" (B, kB, MB, GB, KiB, MiB, GiB)";
         scalar(value, key, reader, |value| whole_number(value).map(Self), Self::parse, expected)
     }
 
@@ -250,7 +240,7 @@ impl<const INTERPOLATED: bool> Value for Properties<INTERPOLATED> {
             reader.error(
                 key,
                 value,
-                format!("[config_wrong_type] expected the section [{key}], found {}", type_name(value.get_ref())),
+                wrong_type(format!("expected the section [{key}], found {}", type_name(value.get_ref()))),
             );
             return None;
         };
@@ -303,7 +293,8 @@ impl<const INTERPOLATED: bool> Properties<INTERPOLATED> {
                 reader.error(
                     &key,
                     toml_key,
-                    "[config_duplicate] this key is set twice, with and without quotes; remove one",
+                    Problem::new(codes::CONFIG_DUPLICATE, "this key is set twice, with and without quotes")
+                        .hint("remove one"),
                 );
                 continue;
             }
@@ -324,7 +315,7 @@ pub(super) fn to_property_string(
         DeValue::Integer(integer) => match i64::from_str_radix(integer.as_str(), integer.radix()) {
             Ok(number) => Some(number.to_string()),
             Err(_) => {
-                reader.error(key, value, "[config_out_of_range] this number is too large");
+                reader.error(key, value, out_of_range("this number is too large"));
                 None
             }
         },
@@ -339,7 +330,7 @@ pub(super) fn to_property_string(
             reader.error(
                 key,
                 value,
-                format!("[config_wrong_type] expected a string, a number, a boolean or a flat list, found {found}"),
+                wrong_type(format!("expected a string, a number, a boolean or a flat list, found {found}")),
             );
             None
         }

@@ -1,6 +1,7 @@
 //! The error of an operation, and its conversion to the error of a command.
 
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
@@ -9,7 +10,6 @@ use walpost_postgres::checkpoint::Error as StoreError;
 use crate::backends::checkpoint::Error as CheckpointError;
 use crate::backends::dlq::Error as DlqError;
 use crate::exit::{CommandError, Exit};
-use crate::telemetry::events;
 
 /// An error from the setup or another operation.
 #[derive(Debug)]
@@ -23,6 +23,29 @@ pub(crate) enum SetupError {
     /// A problem that the operator must fix prevents the setup.
     Refused(CommandError),
 }
+
+impl SetupError {
+    pub(crate) fn problem(&self) -> Problem {
+        match self {
+            Self::Postgres(error) => error.problem(),
+            Self::Checkpoint(error) => error.problem(),
+            Self::Dlq(error) => error.problem(),
+            Self::Refused(error) => error.problem(),
+        }
+    }
+
+    /// Returns whether the same request may succeed later without an operator.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Postgres(error) => error.class().is_retried(),
+            Self::Checkpoint(error) => error.is_retried(),
+            Self::Dlq(error) => error.exit() == Exit::Unreachable,
+            Self::Refused(error) => error.exit == Exit::Unreachable,
+        }
+    }
+}
+
+walpost_core::error_with_problem!(SetupError);
 
 impl From<PostgresError> for SetupError {
     fn from(error: PostgresError) -> Self {
@@ -56,8 +79,7 @@ impl From<CommandError> for SetupError {
 
 impl From<&PostgresError> for CommandError {
     fn from(error: &PostgresError) -> Self {
-        let message = events::with_remedy(&chain(error), error.remedy());
-        Self::with_message(Exit::of_source(error.class()), message)
+        Self::new(Exit::of_source(error.class()), error)
     }
 }
 
@@ -69,7 +91,7 @@ impl From<PostgresError> for CommandError {
 
 impl From<CheckpointError> for CommandError {
     fn from(error: CheckpointError) -> Self {
-        Self::with_message(error.exit(), error.with_remedy())
+        Self::new(error.exit(), error)
     }
 }
 
@@ -86,12 +108,16 @@ impl From<SetupError> for CommandError {
 
 /// Returns the error of a relay that cannot start in this state.
 pub(crate) fn start_error(state: &StartState) -> CommandError {
-    let message = events::with_remedy(&state.message(), state.remedy().as_deref());
-    CommandError::with_message(Exit::of_start(state), message)
+    CommandError::new(Exit::of_start(state), start_problem(state))
+}
+
+/// Returns why a relay cannot start. Only a plain resume has no problem, and no caller refuses that state.
+pub(crate) fn start_problem(state: &StartState) -> Problem {
+    state.problem().unwrap_or_else(|| Problem::new(codes::UNEXPECTED, "the slot and the checkpoint agree"))
 }
 
 /// Fails if any finding is an error.
 pub(crate) fn refuse_errors(findings: &[Finding]) -> Result<(), CommandError> {
     let errors = Vec::from_iter(findings.iter().filter(|finding| finding.is_error()).cloned());
-    if errors.is_empty() { Ok(()) } else { Err(CommandError::of_findings(Exit::SourceRefused, errors)) }
+    if errors.is_empty() { Ok(()) } else { Err(CommandError::of_all(Exit::SourceRefused, errors)) }
 }

@@ -7,8 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
@@ -77,7 +76,7 @@ impl<'a> Audit<'a> {
             history::add_to_today(&sql, start, events).await
         };
         if let Err(error) = add.await {
-            let warning = not_recorded().cause(chain(&error));
+            let warning = not_recorded().because(error);
             raise!(Finding::of(Severity::Warning, "walpost.history", warning), Lifetime::HOUR);
         }
     }
@@ -95,7 +94,7 @@ impl<'a> Audit<'a> {
             }
             Ok(Err(not_recorded().cause("the table is missing or not writable").hint(support::remedy(&sql).await?)))
         };
-        let written = write.await.unwrap_or_else(|error| Err(not_recorded().cause(chain(&error))));
+        let written = write.await.unwrap_or_else(|error| Err(not_recorded().because(error)));
         Entry::of(self.settings, written.inspect_err(output::warning).ok())
     }
 }
@@ -142,7 +141,7 @@ impl Entry {
 fn warn_if_unrecorded(id: i64, result: Result<(), PostgresError>) {
     if let Err(error) = result {
         let what = format!("entry {id} of walpost.history lacks the result of this operation");
-        output::warning(&Problem::new(codes::HISTORY_NOT_RECORDED, what).cause(chain(&error)));
+        output::warning(&Problem::new(codes::HISTORY_NOT_RECORDED, what).because(error));
     }
 }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::problem::Problem;
 use walpost_postgres::admin::inspect::describe_processes;
 use walpost_postgres::client::error::Class;
@@ -42,22 +41,21 @@ struct Watch {
 /// Runs a command, and stops it if one of its reads blocks another process.
 pub(crate) async fn command(settings: &Settings, work: impl Future<Output = Outcome>) -> Outcome {
     let connection = settings.connection();
-    let print_warning = |message: &str| output::error_line(format!("warning: {message}"));
-    let watch = start_watcher(connection, drop, print_warning);
+    let watch = start_watcher(connection, drop, output::warning);
 
     let outcome = tokio::task::LocalSet::new().run_until(Box::pin(work)).await;
     if outcome.is_err()
         && let Some(pid) = finish_check(watch).await.blocked
     {
         let failure = yielded(pid).hint("run this command again when that process has finished");
-        return Err(CommandError::because(Exit::Unreachable, failure));
+        return Err(CommandError::new(Exit::Unreachable, failure));
     }
     outcome
 }
 
 /// Runs work of the relay, and logs it if one of its reads is ended. The work then fails, and is retried.
 pub(crate) async fn yielding<T>(connection: &ConnectionSettings, work: impl Future<Output = T>) -> T {
-    let _watcher = start_watcher(connection, |pid| events::warning(&yielded(pid)), events::warning_text);
+    let _watcher = start_watcher(connection, |pid| events::warning(&yielded(pid)), events::warning);
     Box::pin(work).await
 }
 
@@ -72,7 +70,7 @@ fn yielded(pid: i32) -> Problem {
 }
 
 /// Watches the reads until the result is dropped and the running check has finished.
-fn start_watcher(connection: &ConnectionSettings, report: fn(i32), warn: fn(&str)) -> watch::Receiver<Watch> {
+fn start_watcher(connection: &ConnectionSettings, report: fn(i32), warn: fn(&Problem)) -> watch::Receiver<Watch> {
     let connection = connection.clone();
     let (sender, receiver) = watch::channel(Watch::default());
     tokio::spawn(async move {
@@ -99,7 +97,7 @@ async fn watch_reads(
     connection: &ConnectionSettings,
     state: &watch::Sender<Watch>,
     report: fn(i32),
-    warn: fn(&str),
+    warn: fn(&Problem),
 ) -> Infallible {
     let _turn = WATCHING.lock().await;
     let mut failures = 0_u64;
@@ -119,7 +117,7 @@ async fn watch_reads(
         failures += 1;
         // If the server is down, the work has reported that by the second attempt.
         if failures == 2 {
-            warn(&unwatched(&error).to_string());
+            warn(&unwatched(&error));
         }
         sleep(RECONNECT_INTERVAL).await;
     }
@@ -144,6 +142,7 @@ async fn watch_from(
 }
 
 fn unwatched(error: &PostgresError) -> Problem {
-    Problem::new(codes::READ_UNWATCHED, "a migration of the outbox would now block its writers until this read ends")
-        .cause(format!("the session that watches for it fails: {}", chain(error)))
+    let what = "a migration of the outbox would now block its writers until this read ends, because the session that \
+                watches for it fails";
+    Problem::new(codes::READ_UNWATCHED, what).because(error)
 }

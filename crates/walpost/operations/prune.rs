@@ -20,7 +20,7 @@ pub(crate) use target::Target;
 pub(crate) use unproven_rows::unproven_hint;
 use walpost_core::codes;
 use walpost_core::continuity::OpenGap;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
@@ -44,7 +44,7 @@ use walpost_postgres::snapshot::local_time::earliest_from;
 use walpost_postgres::snapshot::{Table, Time};
 
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 use crate::operations::rows::dead_letters::DeadLetters;
@@ -125,7 +125,7 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
         match open(sql, settings, outbox, &publications, request).await {
             Err(SetupError::Postgres(error)) => return Err(error),
             opened => {
-                problems.extend(opened.err().into_iter().flat_map(|error| CommandError::from(error).problems()));
+                problems.extend(opened.err().into_iter().flat_map(|error| CommandError::from(error).problems));
             }
         }
     }
@@ -241,16 +241,16 @@ async fn require_delete(sql: &sql::Session, settings: &Settings, outbox: &Outbox
         None => Hint::as_owner(format!("init --with-prune --grant-to {}", shell_word(&role))),
     };
     let what = format!("the role cannot delete the rows of {}", outbox.table);
-    Err(CommandError::because(Exit::SourceRefused, Problem::new(codes::OUTBOX_DELETE_DENIED, what).hint(hint)).into())
+    Err(CommandError::refusal(Problem::new(codes::OUTBOX_DELETE_DENIED, what).hint(hint)).into())
 }
 
 fn cascade_error(table: &TableName) -> SetupError {
-    let message = format!(
-        "[prune_cascade] cannot prune {table}: deleting its published rows also deletes or changes other outbox rows, \
-         which may be unpublished, so the batch was rolled back; remove the foreign key's ON DELETE action, or the \
-         trigger or rule that does this. If there is none, turn track_counts on"
-    );
-    CommandError::with_message(Exit::SourceRefused, message).into()
+    let cause = "deleting its published rows also deletes or changes other outbox rows, which may be unpublished, so \
+                 the batch was rolled back";
+    let hint = "remove the foreign key's ON DELETE action, or the trigger or rule that does this. If there is none, \
+                turn track_counts on";
+    let problem = Problem::new(codes::PRUNE_CASCADE, format!("cannot prune {table}")).cause(cause).hint(hint);
+    CommandError::refusal(problem).into()
 }
 
 struct Inspector<'a> {
@@ -280,9 +280,11 @@ impl Inspector<'_> {
         let cutoff = self.now.before(request.older_than).postgres_micros();
         let cutoff = Timestamp::from_postgres_micros(cutoff - cutoff.rem_euclid(unit));
         let has_cutoff = !request.older_than.is_zero();
-        let mut criteria = Criteria::default();
-        criteria.cutoff = has_cutoff.then_some(earliest_from(sql, cutoff, zone.as_deref()).await?);
-        criteria.id_column = tables::id_path(outbox);
+        let mut criteria = Criteria {
+            cutoff: has_cutoff.then_some(earliest_from(sql, cutoff, zone.as_deref()).await?),
+            id_column: tables::id_path(outbox),
+            ..Criteria::default()
+        };
         // The DLQ table is read last, because another relay may release a row as soon as its entry is there.
         let slot = settings.slot();
         let mut other_relays =

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 use walpost_core::problem::Problem;
+use walpost_core::problem::Reason;
 use walpost_core::problem::hint::{Hint, Part};
-use walpost_core::problem::text::causes;
 
 /// One labelled line of a report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,13 +19,20 @@ impl Line {
 
     /// Returns the lines for what is wrong, each cause, and the next step.
     pub(crate) fn of_problem(label: &str, problem: impl Into<Problem>) -> Vec<Self> {
-        let Problem { code, what, cause, hint } = problem.into();
-        let mut lines = vec![Self::new(label, format!("{code} {what}"))];
-        for cause in cause.iter().flat_map(|cause| causes(cause)) {
+        let problem = problem.into();
+        let mut lines = vec![Self::new(label, format!("{} {}", problem.code, problem.summary()))];
+        if let Some(Reason::Text(cause)) = problem.cause.as_deref() {
             lines.push(Self::new("cause", cause));
         }
-        if !hint.is_empty() {
-            lines.push(Self::new("hint", hint));
+        for cause in problem.causes() {
+            let text = match cause.cause.as_deref() {
+                Some(Reason::Text(_)) => cause.to_string(),
+                Some(Reason::Problem(_)) | None => format!("{} {}", cause.code, cause.summary()),
+            };
+            lines.push(Self::new("cause", text));
+        }
+        if !problem.hint.is_empty() {
+            lines.push(Self::new("hint", problem.hint));
         }
         lines
     }
@@ -85,7 +92,8 @@ mod tests {
 
     #[test]
     fn each_line_has_at_most_one_code() {
-        let failure = Problem::new(codes::ROWS_HELD, "a").cause("[sink_stalled] b: [topic_missing] c");
+        let failure = Problem::new(codes::ROWS_HELD, "a")
+            .because(Problem::new(codes::SINK_STALLED, "b").because(Problem::new(codes::TOPIC_MISSING, "c")));
         let expected = "problem:  [rows_held] a\ncause:    [sink_stalled] b\ncause:    [topic_missing] c";
         assert_eq!(ProblemLines::of_lines(10, &Line::of_problem("problem", failure)).text.to_string(), expected);
     }

@@ -2,8 +2,8 @@
 
 use console::{Style, Term};
 use textwrap::{Options, WordSplitter};
+use walpost_core::codes::Code;
 use walpost_core::problem::hint::{Hint, Part};
-use walpost_core::problem::text::leading_code;
 
 use super::escaped;
 
@@ -27,7 +27,8 @@ pub(crate) fn laid_out_after(margin: usize, text: &Hint, stream: &Term) -> Strin
     let mut lines = Vec::new();
     for line in glued(text).split('\n') {
         // Nobody needs to look up the code of a part that is fine.
-        let line = &line.strip_prefix("ok: ").map_or(line.to_owned(), |text| format!("ok: {}", leading_code(text).1));
+        let fine = line.strip_prefix("ok: ").and_then(Code::of_stored);
+        let line = &fine.map_or(line.to_owned(), |(_, text)| format!("ok: {text}"));
         // The label comes first, or in `explain` after the event's ID.
         let mut words = line.split_whitespace().take(2);
         let word = words.find(|word| word.ends_with(':') || *word == "Creating").unwrap_or_default();

@@ -8,7 +8,9 @@ use hyper::{Request, StatusCode, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::Problem;
 use walpost_events::registry::Encoder;
 use walpost_http::{Client as HttpClient, Error as HttpError, Limits, Response, TlsFiles};
 
@@ -39,23 +41,31 @@ pub(crate) struct Server {
     pub(crate) tls_files: TlsFiles,
 }
 
-/// Why a subject has no encoder. Each variant holds the whole message.
-#[derive(Debug, thiserror::Error)]
+/// Why a subject has no encoder.
+#[derive(Debug)]
 pub(crate) enum FetchError {
     /// The registry does not have the subject or the version.
-    #[error("{0}")]
-    Missing(String),
+    Missing(Box<Problem>),
     /// The account may not read the subject.
-    #[error("{0}")]
-    Forbidden(String),
-    #[error("{0}")]
-    Unavailable(String),
-    #[error("{0}")]
-    Unusable(String),
+    Forbidden(Box<Problem>),
+    Unavailable(Box<Problem>),
+    Unusable(Box<Problem>),
     /// The schema asks the producer to encrypt.
-    #[error("{0}")]
-    Encrypted(String),
+    Encrypted(Box<Problem>),
 }
+
+impl FetchError {
+    pub(crate) fn problem(&self) -> Problem {
+        let (Self::Missing(problem)
+        | Self::Forbidden(problem)
+        | Self::Unavailable(problem)
+        | Self::Unusable(problem)
+        | Self::Encrypted(problem)) = self;
+        Problem::clone(problem)
+    }
+}
+
+walpost_core::error_with_problem!(FetchError);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -95,11 +105,9 @@ fn refuse_encryption(version: &Version, subject: &str) -> Result<(), FetchError>
     if !version.requires_encryption() {
         return Ok(());
     }
-    Err(FetchError::Encrypted(format!(
-        "[schema_unusable] schema {} of subject {subject:?} has an ENCRYPT rule, which walpost cannot apply; let the \
-         service write framed values, or replace the rule with [[outbox.redact]]",
-        version.id
-    )))
+    let what = format!("schema {} of subject {subject:?} has an ENCRYPT rule, which walpost cannot apply", version.id);
+    let hint = "let the service write framed values, or replace the rule with [[outbox.redact]]";
+    Err(FetchError::Encrypted(Problem::new(codes::SCHEMA_UNUSABLE, what).hint(hint).into()))
 }
 
 /// A client that connects on first use. After a failure it reads the TLS files again, which may have been renewed.
@@ -126,10 +134,9 @@ impl Client {
         refuse_encryption(&registered, subject)?;
         let Version { id, schema, schema_type, references, .. } = registered;
         let unusable = |reason: String| {
-            FetchError::Unusable(format!(
-                "[schema_unusable] cannot use schema {id} of subject {subject:?}: {reason}; register a corrected \
-                 version"
-            ))
+            let problem =
+                Problem::new(codes::SCHEMA_UNUSABLE, format!("cannot use schema {id} of subject {subject:?}"));
+            FetchError::Unusable(problem.cause(reason).hint("register a corrected version").into())
         };
         let mut wanted = references.unwrap_or_default();
         let mut found = Vec::<(String, String)>::new();
@@ -158,17 +165,20 @@ impl Client {
     }
 
     async fn get(&mut self, server: &Server, subject: &str, version: Option<u32>) -> Result<Version, FetchError> {
-        let message = |reason: &str| {
-            format!("[registry_unavailable] cannot read subject {subject:?} from {}: {reason}", server.url)
+        let failed = || {
+            Problem::new(codes::REGISTRY_UNAVAILABLE, format!("cannot read subject {subject:?} from {}", server.url))
         };
-        let unavailable = |reason: &str| FetchError::Unavailable(message(reason));
+        let unavailable = |cause: &str, hint: &str| FetchError::Unavailable(failed().cause(cause).hint(hint).into());
         let mut headers = server.headers.clone();
         if let Some(authorization) = &server.authorization {
             let header = self.login.header(authorization).await;
-            headers.insert(AUTHORIZATION, header.map_err(|error| unavailable(&error.to_string()))?);
+            headers.insert(
+                AUTHORIZATION,
+                header.map_err(|error| FetchError::Unavailable(error.explain(failed()).into()))?,
+            );
         }
         let response = self.send(server, headers, subject, version).await;
-        let Response { status, body, .. } = response.map_err(|error| unavailable(&chain(&error)))?;
+        let Response { status, body, .. } = response.map_err(|error| unavailable(&chain(&error), ""))?;
         // A new token may have a permission that was granted since. No account needs one for the placeholder.
         if status == StatusCode::UNAUTHORIZED || (status == StatusCode::FORBIDDEN && subject != PLACEHOLDER_SUBJECT) {
             self.login.reject();
@@ -178,28 +188,29 @@ impl Client {
             error.is_ok_and(|error| NOT_FOUND_CODES.contains(&error.error_code))
         };
         // A response is never quoted, because a proxy's error page may repeat the credentials.
+        let answer = format!("HTTP {status}");
         match status {
             StatusCode::OK => {
-                let body = body.as_deref().ok_or_else(|| unavailable("the response is incomplete or exceeds 4 MiB"))?;
-                serde_json::from_slice(body).map_err(|_| unavailable("the response is not a schema; check the URL"))
+                let body =
+                    body.as_deref().ok_or_else(|| unavailable("the response is incomplete or exceeds 4 MiB", ""))?;
+                serde_json::from_slice(body).map_err(|_| unavailable("the response is not a schema", "check the URL"))
             }
             StatusCode::NOT_FOUND if is_missing() => {
                 let what = version.map_or("subject".to_owned(), |version| format!("version {version} of subject"));
-                Err(FetchError::Missing(format!(
-                    "[schema_not_registered] the schema registry has no {what} {subject:?}; register a schema for it"
-                )))
+                let what = format!("the schema registry has no {what} {subject:?}");
+                let problem = Problem::new(codes::SCHEMA_NOT_REGISTERED, what).hint("register a schema for it");
+                Err(FetchError::Missing(problem.into()))
             }
-            StatusCode::UNAUTHORIZED => {
-                Err(unavailable(&format!("HTTP {status}; check the credentials under [outbox.registry]")))
-            }
+            StatusCode::UNAUTHORIZED => Err(unavailable(&answer, "check the credentials under [outbox.registry]")),
             StatusCode::FORBIDDEN => {
-                Err(FetchError::Forbidden(message(&format!("HTTP {status}; allow this account to read the subject"))))
+                Err(FetchError::Forbidden(failed().cause(answer).hint("allow this account to read the subject").into()))
             }
-            _ if status == StatusCode::NOT_FOUND || status.is_redirection() => Err(unavailable(&format!(
-                "HTTP {status}; check that the URL is that of the Confluent API, which Apicurio Registry serves under \
-                 /apis/ccompat/v7, or v6 in an old release"
-            ))),
-            _ => Err(unavailable(&format!("HTTP {status}"))),
+            _ if status == StatusCode::NOT_FOUND || status.is_redirection() => Err(unavailable(
+                &answer,
+                "check that the URL is that of the Confluent API, which Apicurio Registry serves under \
+                 /apis/ccompat/v7, or v6 in an old release",
+            )),
+            _ => Err(unavailable(&answer, "")),
         }
     }
 

@@ -79,7 +79,7 @@ impl Login {
             Authorization::OAuth(endpoint) => endpoint(),
         };
         let header = HeaderValue::try_from(format!("Bearer {}", self.token(&endpoint).await?));
-        let mut header = header.map_err(|_| TokenError::Refused("the token cannot be sent in a header".to_owned()))?;
+        let mut header = header.map_err(|_| TokenError::refused("the token cannot be sent in a header", ""))?;
         header.set_sensitive(true);
         Ok(header)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 
@@ -175,24 +175,24 @@ fn hold_with_same_cause<'a>(findings: &'a [Finding], effect: &Finding) -> Option
 
 /// Returns the error about the topic whose absence keeps rows waiting.
 fn missing_topic<'a>(findings: &'a [Finding], effect: &Finding) -> Option<&'a Finding> {
-    if effect.code == codes::TOPIC_MISSING || effect.missing_topic.is_none() {
+    if effect.topic.is_none() || effect.codes_of_cause().all(|code| code != codes::TOPIC_MISSING) {
         return None;
     }
     let mut topics = findings.iter().filter(|finding| finding.code == codes::TOPIC_MISSING && finding.is_error());
-    topics.find(|topic| topic.missing_topic == effect.missing_topic)
+    topics.find(|topic| topic.topic == effect.topic)
 }
 
 /// Includes the effect's own cause only if that adds a code.
 fn effect_line(effect: &Finding, cause: &Finding) -> String {
     let is_shown = |code| cause.code == code || cause.codes_of_cause().any(|known| known == code);
-    let message =
-        if effect.codes_of_cause().all(is_shown) { effect.message.clone() } else { effect.message_with_cause() };
+    let message = if effect.codes_of_cause().all(is_shown) { effect.what.clone() } else { effect.message_with_cause() };
     format!("{} {message}", effect.code)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use walpost_core::problem::Problem;
 
     fn errors(codes: &[Code]) -> Vec<Finding> {
         codes.iter().map(|code| Finding::error(*code, "", "a", "")).collect()
@@ -215,8 +215,8 @@ mod tests {
         findings.push(of(7, "it has a generated column"));
         let expected = [
             "error: [column_missing] t0.outbox: it lacks a column",
-            "also: the same for 499 more: t1.outbox, t2.outbox, t3.outbox and 496 more; to see each, run: walpost check \
-             --verbose",
+            "also: the same for 499 more: t1.outbox, t2.outbox, t3.outbox and 496 more; to see each, run: walpost \
+             check --verbose",
             "error: [column_missing] t7.outbox: it has a generated column",
         ];
         assert_eq!(text(&findings, Detail::Short), expected.join("\n"));
@@ -241,12 +241,10 @@ mod tests {
 
     #[test]
     fn deferred_rows_follow_only_their_own_topic() {
-        let findings = [(codes::TOPIC_MISSING, "a"), (codes::ROWS_DEFERRED, "a"), (codes::ROWS_DEFERRED, "ab")].map(
-            |(code, topic)| Finding {
-                missing_topic: Some(walpost_core::problem::finding::TopicId::of(topic)),
-                ..Finding::error(code, "", "", "")
-            },
-        );
+        let missing = |topic| Problem::new(codes::TOPIC_MISSING, "").of_topic(topic);
+        let deferred = |topic| Problem::new(codes::ROWS_DEFERRED, "").because(missing(topic));
+        let findings =
+            [missing("a"), deferred("a"), deferred("ab")].map(|problem| Finding::of(Severity::Error, "", problem));
         assert_eq!(causes(&findings), [None, Some(codes::TOPIC_MISSING), None]);
     }
 

@@ -49,7 +49,10 @@ mod tests {
         let first = of("outbox acme.outbox", "the schema acme has 1 trigger on acme.outbox");
         assert_eq!(gist(&first), gist(&of("outbox zeta.outbox", "the schema zeta has 20 triggers on zeta.outbox")));
         assert_ne!(gist(&first), gist(&of("outbox zeta.outbox", "the schema zeta has 1 rule on zeta.outbox")));
-        assert_ne!(gist(&first.clone().cause("[topic_missing] a")), gist(&first.cause("[topic_not_authorized] a")));
+        assert_ne!(
+            gist(&first.clone().because(walpost_core::problem::Problem::new(codes::TOPIC_MISSING, "a"))),
+            gist(&first.because(walpost_core::problem::Problem::new(codes::TOPIC_NOT_AUTHORIZED, "a")))
+        );
         assert_ne!(gist(&of("o1", "no column \"aggregateid\"")), gist(&of("o2", "no column \"payload\"")));
         assert_eq!(gist(&of("topic \"a.b\"", "\"a.b\" is gone")), gist(&of("topic \"c\"", "\"c\" is gone")));
     }

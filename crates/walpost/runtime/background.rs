@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::progress;
@@ -16,7 +19,9 @@ pub(crate) fn start(
     status: &SharedStatus,
     work: impl AsyncFnOnce(&Settings, &SharedStatus) + Send + 'static,
 ) -> Result<(), CommandError> {
-    let unexpected = |error| CommandError::because(Exit::Unexpected, error);
+    let unexpected = |error| {
+        CommandError::new(Exit::Unexpected, Problem::new(codes::UNEXPECTED, "cannot start a thread").cause(error))
+    };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unexpected)?;
     let settings = settings.clone();
     let status = status.clone();

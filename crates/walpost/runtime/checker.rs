@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::log_finding;
 use walpost_postgres::Error as PostgresError;
@@ -118,10 +118,10 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
     let mut outcome = checker.round(&settings).await;
     checker.status.lock().has_checked = true;
     if let Err(error) = &outcome {
-        log_finding!(&finding.cause(chain(error)));
+        log_finding!(&finding.because(error));
     }
     loop {
-        upkeep.record(outcome.map_err(|error| chain(&error)));
+        upkeep.record(outcome.map_err(Problem::from));
         let next_round = Instant::now() + ROUND_INTERVAL;
         while Instant::now() < next_round {
             sleep(TICK).await;

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use walpost_core::codes;
 use walpost_core::dlq::admin::{Filter, State};
+use walpost_core::problem::Problem;
 
 use super::background;
 use crate::backends::dlq_admin::AnyDlqAdmin;
@@ -67,10 +69,10 @@ async fn run(settings: &Settings, status: &SharedStatus) {
             continue;
         }
         let read = match timeout(TIMEOUT, oldest(settings, admin)).await {
-            Ok(read) => read.map_err(|error| CommandError::from(error).to_string()),
-            Err(elapsed) => Err(elapsed.to_string()),
+            Ok(read) => read.map_err(|error| CommandError::from(error).problem()),
+            Err(elapsed) => Err(Problem::new(codes::DLQ_UNREADABLE, "cannot read the dead letters").cause(elapsed)),
         };
-        upkeep.record(read.as_ref().map(drop).map_err(String::clone));
+        upkeep.record(read.as_ref().map(drop).map_err(Problem::clone));
         // After a failure, the last known time stays.
         if let Ok((admin, age)) = read {
             status.lock().oldest_dead_letter = age.map(|age| wall_clock().before(age));

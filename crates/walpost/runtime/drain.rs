@@ -5,8 +5,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
 use walpost_core::problem::Problem;
+use walpost_core::problem::Reason;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::log_finding;
+use walpost_core::problem::logged;
 use walpost_core::protocol::lsn::Lsn;
 
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -55,14 +57,19 @@ impl StallTimer {
     }
 
     /// Fails once it has run out.
-    fn check(&self, cause: impl FnOnce() -> String) -> Result<(), CommandError> {
+    fn check(&self, reasons: impl FnOnce() -> Vec<Reason>) -> Result<(), CommandError> {
         if self.since.elapsed() < self.limit {
             return Ok(());
         }
         let what = format!("delivery has made no progress for {} s", self.limit.as_secs());
-        let failure =
-            Problem::new(codes::EVENTS_UNSETTLED, what).cause(cause()).hint("the next run publishes the rest");
-        Err(CommandError::because(Exit::ForcedStop, failure))
+        let mut failure = Problem::new(codes::EVENTS_UNSETTLED, what);
+        let reasons = reasons();
+        failure = match reasons.as_slice() {
+            [Reason::Problem(only)] => failure.because(&**only),
+            all => failure.cause(Vec::from_iter(all.iter().map(Reason::to_string)).join("; ")),
+        };
+        let failure = failure.also("the next run publishes the rest");
+        Err(CommandError::new(Exit::ForcedStop, failure))
     }
 }
 
@@ -88,9 +95,9 @@ async fn await_checks(status: &SharedStatus) {
 }
 
 /// Returns why the relay in this process is not ready.
-fn reasons(settings: &Settings, status: &SharedStatus) -> Vec<String> {
+fn reasons(settings: &Settings, status: &SharedStatus) -> Vec<Reason> {
     let health = evaluate(&status.read(), status.clock().now(), Limits::of(settings));
-    health.unready.iter().map(ToString::to_string).collect()
+    health.unready.into_iter().map(|finding| finding.problem.into()).collect()
 }
 
 /// Returns an error once `run --until` has stalled. A standby waits for its turn.
@@ -102,7 +109,7 @@ pub(crate) async fn until_stalled(settings: &Settings, status: &SharedStatus) ->
         if status.lock().takeover.role == Role::Standby {
             stall_timer.renew();
         }
-        if let Err(error) = stall_timer.check(|| reasons(settings, status).join("; ")) {
+        if let Err(error) = stall_timer.check(|| reasons(settings, status)) {
             return error;
         }
     }
@@ -133,8 +140,8 @@ impl Drain {
         };
         while let Err(error) = connect().await {
             let reason = retried(error)?;
-            tracing::warn!(code = "reconnecting", reason, "retrying after a delay");
-            stall_timer.check(|| reason)?;
+            tracing::warn!(code = "reconnecting", reason = logged::reason(&reason), "retrying after a delay");
+            stall_timer.check(|| vec![reason.into()])?;
             sleep(INTERVAL).await;
         }
         Ok(Self {
@@ -220,18 +227,18 @@ impl Drain {
                 self.oldest = look.oldest;
                 self.open = open;
             }
-            Err(error) => self.oldest = Some(Unsettled::Unknown(retried(error)?)),
+            Err(error) => self.oldest = Some(Unsettled::Unknown(retried(error)?.to_line())),
         }
         Ok(self.oldest.is_none())
     }
 
-    fn cause(&self, mut reasons: Vec<String>) -> String {
-        reasons.extend(self.oldest.as_ref().map(Unsettled::to_string));
-        reasons.join("; ")
+    fn cause(&self, mut reasons: Vec<Reason>) -> Vec<Reason> {
+        reasons.extend(self.oldest.as_ref().map(|oldest| oldest.to_string().into()));
+        reasons
     }
 }
 
-/// Returns the message of an error that may pass, and fails for any other.
-fn retried(error: SetupError) -> Result<String, CommandError> {
-    if error.is_transient() { Ok(CommandError::from(error).to_string()) } else { Err(error.into()) }
+/// Returns the problem of an error that may pass, and fails for any other.
+fn retried(error: SetupError) -> Result<Problem, CommandError> {
+    if error.is_transient() { Ok(error.problem()) } else { Err(error.into()) }
 }

@@ -21,11 +21,14 @@ use std::time::Duration;
 pub(crate) use lock::RepairLock;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use walpost_core::diagnostics::failure::{Class, chain};
+use walpost_core::codes;
+use walpost_core::diagnostics::failure::Class;
 use walpost_core::dlq::{Inventory, OnBadRow, Policy};
 use walpost_core::port::{Checkpoints as _, DeadLetters as _, Sink as _};
 use walpost_core::position::{Identity, NO_TIMELINE};
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::logged;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
@@ -45,7 +48,6 @@ use crate::backends::factory;
 use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
 use crate::operations::history::{Audit, Entry};
 use crate::operations::reconfiguring::partitions;
 use crate::operations::reconfiguring::{added_outboxes, orphaned_dlq};
@@ -92,7 +94,7 @@ pub(crate) struct Filled {
     /// The time of the last published row.
     pub(crate) last: Option<Timestamp>,
     /// The warnings of the last analysis.
-    pub(crate) warnings: Vec<Hint>,
+    pub(crate) warnings: Vec<Problem>,
 }
 
 /// Runs a fill, and records it in the audit trail. `status` receives the state of its session.
@@ -106,8 +108,8 @@ pub(crate) async fn run(
     let Plan { settings, diagnosis, analysis, request } = plan;
     let Some(since) = analysis.since else { return Err(impossible(&analysis.obstacles)) };
     partitions::load(&diagnosis.sql, &diagnosis.configured).await?;
-    let sink = SelectedSink::open_beside_dlq(&settings)
-        .map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
+    let sink =
+        SelectedSink::open_beside_dlq(&settings).map_err(|failure| CommandError::new(Exit::SinkRefused, failure))?;
     let is_own =
         diagnosis.checkpoint_in_this_history().is_some() || matches!(diagnosis.state, StartState::Promoted { .. });
     let is_proven = is_own && diagnosis.horizon.is_some();
@@ -238,7 +240,7 @@ impl Filling<'_> {
         let held = self.read(&slot.snapshot).await?;
         for message in [self.analysis.warnings(), self.analysis.notes()].concat() {
             if self.diagnosis.is_automatic || !printed.contains(&message) {
-                events::warning_text(&message.to_string());
+                events::warning(&message);
             }
         }
         Ok((created, held))
@@ -251,11 +253,13 @@ impl Filling<'_> {
             let gaps = self.analysis.gaps();
             let held = HeldRows::read(self.settings.connection(), sql.endpoint(), snapshot, &gaps).await?;
             let held = held.map_err(|table| {
-                let message = format!(
-                    "[fill_table_changed] {table} was rewritten, truncated or replaced, or lost a partition, after \
-                     the slot was created"
+                let message = Problem::new(
+                    codes::FILL_TABLE_CHANGED,
+                    format!(
+                        "{table} was rewritten, truncated or replaced, or lost a partition, after the slot was created"
+                    ),
                 );
-                self.incomplete(Exit::SlotAhead, &message)
+                self.incomplete(Exit::SlotAhead, message)
             })?;
             self.analysis.revise(sql, &held.scans).await?;
             self.analysis.ensure_possible(&self.request)?;
@@ -281,21 +285,21 @@ impl Filling<'_> {
     }
 
     /// Returns the error for a fill that did not finish, with the next step.
-    fn incomplete(&self, exit: Exit, reason: &str) -> CommandError {
+    fn incomplete(&self, exit: Exit, reason: impl Into<Problem>) -> CommandError {
         let next_step = if self.diagnosis.is_automatic {
             "the relay fills again, unless three fills have failed"
         } else {
             "run this command again"
         };
-        let message = format!(
-            "{reason}; the checkpoint has not moved, so {next_step} (it will duplicate the rows already published)"
-        );
-        CommandError::with_message(exit, message)
+        let hint =
+            format!("the checkpoint has not moved, so {next_step} (it will duplicate the rows already published)");
+        CommandError::new(exit, reason.into().also(hint))
     }
 
     fn interrupted(&self) -> CommandError {
-        let reason = format!("[fill_interrupted] the fill was stopped after {}", counted(self.count, "row"));
-        self.incomplete(Exit::ForcedStop, &reason)
+        let reason =
+            Problem::new(codes::FILL_INTERRUPTED, format!("the fill was stopped after {}", counted(self.count, "row")));
+        self.incomplete(Exit::ForcedStop, reason)
     }
 
     /// Returns the policy for rows that cannot be published.
@@ -340,8 +344,9 @@ impl Filling<'_> {
             ),
         };
         if self.diagnosis.is_automatic && self.entry.id.is_none() {
-            let message = "[history_not_recorded] cannot record the start of the fill in walpost.history";
-            return Err(CommandError::with_message(Exit::Unreachable, message));
+            let message =
+                Problem::new(codes::HISTORY_NOT_RECORDED, "cannot record the start of the fill in walpost.history");
+            return Err(CommandError::new(Exit::Unreachable, message));
         }
         self.entry.record_start(unfinished::progress(&mark)).await?;
         let store = &mut self.diagnosis.store;
@@ -359,12 +364,14 @@ impl Filling<'_> {
         let source = self.settings.source();
         let slot = inspect::slot_state(&self.diagnosis.sql, source.slot()).await?;
         if slot.is_none_or(|slot| slot.confirmed != Some(consistent) || slot.lost.is_some()) {
-            let message = format!(
-                "[fill_slot_moved] the slot \"{}\", created at {consistent}, was advanced, invalidated or dropped \
-                 during the fill",
-                source.slot()
+            let message = Problem::new(
+                codes::FILL_SLOT_MOVED,
+                format!(
+                    "the slot \"{}\", created at {consistent}, was advanced, invalidated or dropped during the fill",
+                    source.slot()
+                ),
             );
-            return Err(self.incomplete(Exit::SlotAhead, &message));
+            return Err(self.incomplete(Exit::SlotAhead, message));
         }
         let server = inspect::server_state(&self.diagnosis.sql, source.connection()).await?;
         let checkpoint = factory::checkpoint_at(&self.settings, consistent, Some(time), None, &server);
@@ -407,20 +414,20 @@ impl Filling<'_> {
             };
             let Some((identity, reason)) = bad else { return Err(self.early_end_error(&end, source_error)) };
             if !self.request.skips_bad {
-                let next_step = match self.diagnosis.is_automatic {
-                    true => {
-                        format!("restart the relay, or skip such rows with {}", command("repair --fill --skip-bad"))
-                    }
-                    false => "run this command again, or skip such rows with --skip-bad".to_owned(),
+                let fix = Hint::new("fix the configuration, the topic or the row and ");
+                let fix = match self.diagnosis.is_automatic {
+                    true => fix.text("restart the relay, or skip such rows with ").walpost("repair --fill --skip-bad"),
+                    false => fix.text("run this command again, or skip such rows with --skip-bad"),
                 };
-                let message = format!(
-                    "{reason}; fix the configuration, the topic or the row and {next_step} ({} published so far, and \
-                     the checkpoint has not moved)",
-                    counted(self.count, "row")
-                );
-                return Err(CommandError::with_message(Exit::BadRow, message));
+                let published = counted(self.count, "row");
+                let hint = fix.text(format!(" ({published} published so far, and the checkpoint has not moved)"));
+                return Err(CommandError::new(Exit::BadRow, reason.also(hint)));
             }
-            tracing::error!(code = "fill_row_skipped", reason, "skipping a row that cannot be published");
+            tracing::error!(
+                code = "fill_row_skipped",
+                reason = logged::reason(reason),
+                "skipping a row that cannot be published"
+            );
             self.skipped.insert(identity);
             self.reset().await?;
             let first = end.first_pending.unwrap_or(identity);
@@ -452,7 +459,7 @@ impl Filling<'_> {
         let (driven, _) = table_session::publish(&mut session, table_rows, &mut self.sink, workers, context).await;
         self.count += session.counters().events.saturating_sub(u64::try_from(driven.end.unsettled).unwrap_or(u64::MAX));
         if let Some(failure) = driven.sink_error {
-            return Err(CommandError::with_message(self.sink.exit(), failure.reason));
+            return Err(CommandError::new(self.sink.exit(), failure));
         }
         Ok((driven.end, driven.source_error))
     }
@@ -487,7 +494,7 @@ impl Filling<'_> {
                 tracing::info!(code = "fill_progress", until = time.to_rfc3339(), "filling");
             }
         });
-        Ok(Workers { checkpointer, describer, dlq_writer: dlq_writer })
+        Ok(Workers { checkpointer, describer, dlq_writer })
     }
 
     /// Returns the error for a session that ended early.
@@ -496,13 +503,11 @@ impl Filling<'_> {
             (Cause::Stopped, _) => self.interrupted(),
             (Cause::Undeliverable(_, failure), _) => {
                 let exit = if failure.class == Class::Configuration { self.sink.exit() } else { Exit::BadRow };
-                self.incomplete(exit, &failure.reason)
+                self.incomplete(exit, failure)
             }
-            (_, Some(error)) => self.incomplete(Exit::of_source(error.class()), &chain(&error)),
-            (Cause::SourceLost | Cause::Silent, None) => {
-                self.incomplete(Exit::Unreachable, &describe_cause(&end.cause))
-            }
-            (cause, None) => self.incomplete(Exit::SourceRefused, &describe_cause(cause)),
+            (_, Some(error)) => self.incomplete(Exit::of_source(error.class()), error),
+            (Cause::SourceLost | Cause::Silent, None) => self.incomplete(Exit::Unreachable, describe_cause(&end.cause)),
+            (cause, None) => self.incomplete(Exit::SourceRefused, describe_cause(cause)),
         }
     }
 
@@ -510,7 +515,7 @@ impl Filling<'_> {
     async fn reset(&mut self) -> Result<(), CommandError> {
         while let Err(failure) = self.sink.reset().await {
             if failure.class == Class::Configuration || self.stop.is_asked() {
-                return Err(CommandError::because(self.sink.exit(), failure));
+                return Err(CommandError::new(self.sink.exit(), failure));
             }
             events::reset_failed(&failure);
             let _ = timeout(RESET_RETRY_DELAY, self.stop.asked()).await;

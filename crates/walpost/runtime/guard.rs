@@ -7,7 +7,6 @@ use std::time::Duration;
 use indicatif::HumanBytes;
 use tokio::time::sleep;
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::guard::{GRACE_PERIOD, Growth, Overflow};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, log_finding, raise};
@@ -124,12 +123,12 @@ async fn drop_slot(settings: &Settings, max: u64, oldest_writer_seconds: Option<
         let session = settings.connect(STATEMENT_TIMEOUT).await?;
         drop_slot_if_retaining(&session, settings.slot(), max).await
     };
-    let reason = match dropped.await {
-        Ok(true) => return,
-        Ok(false) => "the slot is below the maximum again, or is not a pgoutput slot of this database".to_owned(),
-        Err(error) => chain(&error),
-    };
     let hint = "the relay retries while delivery falls behind";
     let finding = Finding::error(codes::GUARD_DROP_FAILED, "guard.drop_slot", "cannot drop the slot", hint);
-    raise!(finding.cause(reason), Lifetime::UNLESS_RENEWED, slot);
+    let finding = match dropped.await {
+        Ok(true) => return,
+        Ok(false) => finding.cause("the slot is below the maximum again, or is not a pgoutput slot of this database"),
+        Err(error) => finding.because(error),
+    };
+    raise!(finding, Lifetime::UNLESS_RENEWED, slot);
 }

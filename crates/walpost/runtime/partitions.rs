@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::Problem;
 use walpost_core::problem::lasting::{self, Lifetime};
 use walpost_kafka::{KeyPartitions, TopicCounts};
 use walpost_postgres::Error as PostgresError;
@@ -93,7 +93,7 @@ impl PartitionRecorder<'_> {
     async fn try_to_record(&mut self) -> bool {
         let Ok(outcome) = timeout(LIMIT, self.record()).await else { return false };
         let is_recorded = outcome.is_ok();
-        self.upkeep.record(outcome.map_err(|error| chain(&error)));
+        self.upkeep.record(outcome.map_err(Problem::from));
         is_recorded
     }
 

@@ -18,9 +18,12 @@ use database::{Database, Response};
 use membership::Membership;
 use report::Reporter;
 use tokio::time::{sleep, sleep_until, timeout};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::Class;
 use walpost_core::poll::{Fatal, Poller, Request};
 use walpost_core::port::{Delivery, Sink as _};
+use walpost_core::problem::Problem;
+use walpost_core::problem::logged;
 use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
 use walpost_postgres::Error as PostgresError;
@@ -120,7 +123,7 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
                 if error.class().is_retried()
                     || matches!(error, PostgresError::PasswordCommand { .. } | PostgresError::LoginToken { .. }) =>
             {
-                CommandError::from(error).to_string()
+                error.problem()
             }
             result => return Ok(result?),
         };
@@ -128,7 +131,13 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
         let wait = backoff.next_wait();
         let tries = backoff.tries();
         let wait_ms = wait.as_millis();
-        tracing::warn!(code = "reconnecting", reason, tries, wait_ms, "retrying after a delay");
+        tracing::warn!(
+            code = "reconnecting",
+            reason = logged::reason(reason),
+            tries,
+            wait_ms,
+            "retrying after a delay"
+        );
         sleep(wait).await;
     }
 }
@@ -152,7 +161,7 @@ impl Driver {
         let stop = self.stop.clone();
         loop {
             if let Some(failure) = sink.fatal_error() {
-                return Err(CommandError::because(sink.exit(), failure));
+                return Err(CommandError::new(sink.exit(), failure));
             }
             if stop.is_asked() {
                 self.poller.stop();
@@ -171,7 +180,7 @@ impl Driver {
                 sink.begin_drain();
             }
             // The sink must not add a connection between the stop request and the poller's notice of it.
-            let pending_stop = Some(&stop).filter(|_| !self.poller.is_stopping());
+            let pending_stop = (!self.poller.is_stopping()).then_some(&stop);
             tokio::select! {
                 () = until_stop(pending_stop, sink.next_deliveries(&mut deliveries)) => {
                     let now = self.clock.now();
@@ -284,19 +293,20 @@ impl Driver {
 
     fn outcome(&self, sink_exit: Exit) -> Outcome {
         match self.poller.fatal() {
-            Some(Fatal::Sink(failure)) => Err(CommandError::because(sink_exit, failure.clone())),
+            Some(Fatal::Sink(failure)) => Err(CommandError::new(sink_exit, failure.clone())),
             Some(Fatal::Row(id, reason)) => {
-                let message = format!(
-                    "{reason}; the relay stopped at row {id} because dead_letter.on_bad_row is \"stop\", so correct or \
-                     delete that row, and start it again"
+                let hint = format!(
+                    "the relay stopped at row {id} because dead_letter.on_bad_row is \"stop\", so correct or delete \
+                     that row, and start it again"
                 );
-                Err(CommandError::with_message(Exit::BadRow, message))
+                Err(CommandError::new(Exit::BadRow, reason.clone().also(hint)))
             }
             _ if self.poller.is_stopped() && self.database.held().is_empty() => Ok(Exit::Success),
             _ => {
-                let message = "[stop_incomplete] stopped before all rows that were read were marked as sent; they \
-                               stay in the table, and will be published again";
-                Err(CommandError::with_message(Exit::ForcedStop, message))
+                let message =
+                    Problem::new(codes::STOP_INCOMPLETE, "stopped before all rows that were read were marked as sent")
+                        .hint("they stay in the table, and will be published again");
+                Err(CommandError::new(Exit::ForcedStop, message))
             }
         }
     }

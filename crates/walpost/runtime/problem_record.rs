@@ -12,7 +12,6 @@ use walpost_core::problem::finding::Finding;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::operations::monitoring::relay_problems::{self, Record, StoredProblem};
-use crate::telemetry::closed_route::quoted_topic;
 use crate::telemetry::health::{Limits, delivery_problems};
 use crate::telemetry::status::SharedStatus;
 use crate::wall_clock::wall_clock;
@@ -71,7 +70,7 @@ fn current(settings: &Settings, status: &SharedStatus, before: &[StoredProblem])
             Some(known) if known.cause == cause => known.clone(),
             _ => {
                 let since = same_code.map_or_else(|| wall_clock().postgres_micros(), |known| known.since);
-                StoredProblem { code, cause, topic: topic_of(finding, status), since }
+                StoredProblem { code, cause, topic: topic_of(finding), since }
             }
         };
         problems.push(problem);
@@ -79,9 +78,6 @@ fn current(settings: &Settings, status: &SharedStatus, before: &[StoredProblem])
     problems
 }
 
-/// A record that the sink has refused at once has no report, so only its reason names the topic.
-fn topic_of(finding: &Finding, status: &SharedStatus) -> Option<String> {
-    let cause = finding.cause.as_deref().filter(|_| finding.code == codes::ROWS_HELD)?;
-    let reported = status.lock().failed_topic.clone().filter(|topic| cause.contains(&**topic));
-    reported.as_deref().or(quoted_topic(cause)).map(str::to_owned)
+fn topic_of(finding: &Finding) -> Option<String> {
+    finding.topic.as_deref().filter(|_| finding.code == codes::ROWS_HELD).map(str::to_owned)
 }

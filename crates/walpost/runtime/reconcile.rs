@@ -53,7 +53,7 @@ async fn round(settings: &Settings, interval: Duration, unrepaired: &mut Unrepai
     let compared = long_reads::yielding(settings.connection(), compare_window(settings, interval, unrepaired)).await;
     let (counts, problem) = compared.map_err(CommandError::from).unwrap_or_else(|error| {
         let failure = Problem::new(codes::RECONCILE_FAILED, "cannot compare the outbox with the topics");
-        (Vec::new(), Some(failure.cause(error.coded_message())))
+        (Vec::new(), Some(failure.because(error)))
     });
     if let Some(problem) = &problem {
         events::warning(problem);

@@ -4,6 +4,8 @@
 //! session ends, unless a [backfill] or a [fill] is due. [`decide`](mod@decide) then chooses between another attempt
 //! and an exit. The sink and the [`Carryover`] of the last session outlive an attempt.
 
+#![expect(clippy::result_large_err, reason = "an `AttemptEnd` is returned once for each connection")]
+
 mod attachments;
 mod backfill;
 mod busy;
@@ -38,6 +40,8 @@ use standby::Standby;
 use tokio::time::{Instant, sleep};
 use waits::{STAND_BY_INTERVAL, Waits};
 use walpost_core::delivery::breaker::Breaker;
+use walpost_core::problem::Problem;
+use walpost_core::problem::logged;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::recovery::may_fill;
 use walpost_core::wal::session;
@@ -126,12 +130,24 @@ impl Default for WalsenderState {
 }
 
 /// `is_race` means that the previous instance wrote its last checkpoint while this one took over, which is normal.
-fn log_retry(reason: &str, tries: u32, wait: Duration, is_race: bool) {
+fn log_retry(reason: &Problem, tries: u32, wait: Duration, is_race: bool) {
     let wait_ms = wait.as_millis();
     if is_race {
-        tracing::info!(code = "reconnecting", reason, tries, wait_ms, "retrying after a delay");
+        tracing::info!(
+            code = "reconnecting",
+            reason = logged::reason(reason),
+            tries,
+            wait_ms,
+            "retrying after a delay"
+        );
     } else {
-        tracing::warn!(code = "reconnecting", reason, tries, wait_ms, "retrying after a delay");
+        tracing::warn!(
+            code = "reconnecting",
+            reason = logged::reason(reason),
+            tries,
+            wait_ms,
+            "retrying after a delay"
+        );
     }
 }
 
@@ -232,7 +248,7 @@ impl Supervisor {
                     if self.waits.is_new_reason(&reason) {
                         tracing::warn!(
                             code = "slot_held_by_own_connection",
-                            reason,
+                            reason = logged::reason(&reason),
                             "waiting for the previous connection to end"
                         );
                     }

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::sleep;
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::codes;
 use walpost_core::port::Window;
 use walpost_core::port::{Checkpoints, TransactionalSink};
 use walpost_core::position::{Checkpoint, Epoch};
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::session;
 use walpost_core::wal::session::{Cause, Session};
@@ -143,12 +144,14 @@ async fn ping(sql: &sql::Session, limit: Duration) -> Infallible {
 }
 
 /// Describes why a session ended.
-pub(crate) fn describe_cause(cause: &Cause) -> String {
+pub(crate) fn describe_cause(cause: &Cause) -> Problem {
     match cause {
-        Cause::Broken(error) => chain(error),
-        Cause::Undeliverable(_, failure) | Cause::Aborted(_, failure) => failure.reason.clone(),
-        Cause::SourceLost | Cause::Silent => "lost the connection to PostgreSQL".to_owned(),
-        Cause::Stopped => "stopped".to_owned(),
+        Cause::Broken(error) => error.problem(),
+        Cause::Undeliverable(_, failure) | Cause::Aborted(_, failure) => failure.into(),
+        Cause::SourceLost | Cause::Silent => {
+            Problem::new(codes::SERVER_UNREACHABLE, "lost the connection to PostgreSQL")
+        }
+        Cause::Stopped => Problem::new(codes::STOPPING, "stopped"),
     }
 }
 

@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, deferral};
+use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::position::Identity;
+use walpost_core::problem::Problem;
+use walpost_core::problem::logged;
 
 use crate::hint::command;
 
@@ -49,13 +51,15 @@ pub(crate) fn published(attempt: impl FnOnce() -> Attempt) {
     }
 }
 
-pub(crate) fn retried(Failure { class, reason }: &Failure, attempt: &Attempt) {
-    about!(warn, attempt, code = "record_retried", ?class, reason, "cannot deliver a record; retrying in order");
+pub(crate) fn retried(failure: &Failure, attempt: &Attempt) {
+    about!(warn, attempt, code = "record_retried", class = ?failure.class, reason = logged::reason(failure),
+        "cannot deliver a record; retrying in order");
 }
 
 /// Logs a failure that is not simply retried, because the policy for bad rows applies to it.
-pub(crate) fn rejected(Failure { class, reason }: &Failure, attempt: &Attempt) {
-    about!(warn, attempt, code = "record_refused", ?class, reason, "{}", refusal(*class));
+pub(crate) fn rejected(failure: &Failure, attempt: &Attempt) {
+    about!(warn, attempt, code = "record_refused", class = ?failure.class, reason = logged::reason(failure),
+        "{}", refusal(failure.class));
 }
 
 /// A closed route is no fault of the record.
@@ -74,12 +78,12 @@ pub(crate) fn begins_retry_period(began_at: &mut Option<Instant>) -> bool {
 }
 
 /// Logs a record that the sink rejected, unless it was withdrawn, because the cause of that has its own line.
-pub(crate) fn refused((topic, identity): (&str, Identity), Failure { class, reason }: &Failure, attempt: &Attempt) {
-    if *class != Class::Withdrawn {
+pub(crate) fn refused((topic, identity): (&str, Identity), failure: &Failure, attempt: &Attempt) {
+    if failure.class != Class::Withdrawn {
         let Identity { commit_lsn, ordinal, .. } = identity;
         about!(
-            warn, attempt, code = "record_refused", ?class, topic, %commit_lsn, ordinal, reason,
-            "{}", refusal(*class)
+            warn, attempt, code = "record_refused", class = ?failure.class, topic, %commit_lsn, ordinal,
+            reason = logged::reason(failure), "{}", refusal(failure.class)
         );
     }
 }
@@ -95,16 +99,18 @@ pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32, follo
     if !logs_dead_letter(count) {
         return;
     }
-    let (reason, attempts) = match &entry.cause {
-        Cause::Row(reason) | Cause::Route(reason) => (reason.as_str(), failures.max(1)),
-        Cause::Parked if follows_deferred => ("[row_deferred] it follows a deferred row with the same key", failures),
-        Cause::Parked => ("[dlq_parked] parked behind an earlier row with the same key", failures),
+    let (reason, attempts) = match entry.cause.problem() {
+        Some(problem) => (problem, failures.max(1)),
+        None if follows_deferred => {
+            (Problem::new(codes::ROW_DEFERRED, "it follows a deferred row with the same key"), failures)
+        }
+        None => (Problem::new(codes::DLQ_PARKED, "parked behind an earlier row with the same key"), failures),
     };
     let (code, outcome) = match &entry.cause {
-        _ if deferral::is_deferred(reason) => {
+        Cause::Parked if !follows_deferred => (codes::ROW_DEAD_LETTERED, "parked an event behind an earlier one"),
+        Cause::Parked | Cause::Deferred(_) => {
             (codes::ROW_DEFERRED, "deferred an event, which goes out once its topic opens")
         }
-        Cause::Parked => (codes::ROW_DEAD_LETTERED, "parked an event behind an earlier one"),
         Cause::Row(_) | Cause::Route(_) => (codes::ROW_DEAD_LETTERED, "an event has failed, and is in the DLQ"),
     };
     about!(warn, &(EventLabel::of_dead_letter(entry), attempts), code = code.name(),
@@ -112,7 +118,7 @@ pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32, follo
         commit_lsn = %entry.identity.commit_lsn,
         ordinal = entry.identity.ordinal,
         id = entry.event_id.as_deref(),
-        reason,
+        reason = logged::reason(reason),
         set_aside = count,
         "{outcome}; to inspect it, run: {}",
         command("dlq list")
@@ -128,13 +134,13 @@ pub(crate) fn concluded(DeadLetterId(id): DeadLetterId, conclusion: &Conclusion,
         Conclusion::Dropped => {
             about!(info, &(label, 0), code = "dlq_entry_dropped", letter = id, "dropped a dead letter");
         }
-        Conclusion::Returned(reason) => {
+        Conclusion::Returned(cause) => {
             about!(
                 warn,
                 &(label, 1),
                 code = "dlq_replay_failed",
                 letter = id,
-                reason,
+                reason = cause.problem().map(logged::reason),
                 "the replay of a dead letter failed"
             );
         }

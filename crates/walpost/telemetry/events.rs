@@ -4,13 +4,13 @@ use std::sync::Once;
 use std::time::Duration;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding, raise};
+use walpost_core::problem::logged::{self, Logged};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::InvalidOperation;
 use walpost_core::router::outbox::Outbox;
@@ -23,34 +23,18 @@ use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::inspect::LateMember;
 use walpost_postgres::own_records::publisher::Predecessor;
 
-use crate::hint::command;
-
-/// Appends the remedy, if there is one, to an error message.
-#[must_use]
-pub(crate) fn with_remedy(message: &str, remedy: Option<&str>) -> String {
-    match remedy {
-        Some(remedy) => format!("{message}; {remedy}"),
-        None => message.to_owned(),
-    }
-}
-
 /// Logs a warning about something that has passed.
 pub(crate) fn warning(warning: &Problem) {
+    let _logged = Logged::begin(warning);
     tracing::warn!(code = warning.code.name(), "{}", warning.without_code());
-}
-
-/// Like [`warning`], for a message that starts with its code.
-pub(crate) fn warning_text(message: &str) {
-    warning(&Problem::parse(codes::UNEXPECTED, message));
 }
 
 /// Logs the result of a startup check that allows the relay to start.
 pub(crate) fn start(state: &StartState) {
-    let text = state.message();
-    let (code, message) = code::split(&text);
-    match state {
-        StartState::Resume { .. } => tracing::debug!("{message}"),
-        _ => tracing::warn!(code, "{}", with_remedy(message, state.remedy().as_deref())),
+    match (state.problem(), state) {
+        (Some(problem), _) => warning(&problem),
+        (None, StartState::Resume { start }) => tracing::debug!("resuming at {start}"),
+        (None, _) => {}
     }
 }
 
@@ -74,7 +58,7 @@ pub(crate) fn publication_interrupted(table: &TableName, is_gap_recorded: bool) 
     let finding =
         Finding::error(codes::PUBLICATION_INTERRUPTED, subject, "rows may have been skipped", hint).cause(cause);
     if is_gap_recorded {
-        log_finding!(&Finding { hint: recorded_gap_hint(), ..finding }, %table);
+        log_finding!(&finding.hint(recorded_gap_hint()), %table);
     } else {
         raise!(finding, Lifetime::HOUR, %table);
     }
@@ -110,7 +94,7 @@ pub(crate) fn late_members(late: &[LateMember], outboxes: &[Outbox], recorded_ga
             Finding::warning(codes::PUBLICATION_ALTERED_AFTER_SLOT, subject, message, hint)
         };
         if recorded_gaps.contains(table) {
-            log_finding!(&Finding { hint: recorded_gap_hint(), ..finding }, %table);
+            log_finding!(&finding.hint(recorded_gap_hint()), %table);
         } else {
             raise!(finding, Lifetime::HOUR, %table);
         }
@@ -156,13 +140,12 @@ pub(crate) fn ended(session: &Session, end: &End) {
 /// warning, because every deployment would repeat it.
 pub(crate) fn open_dead_letters(count: u64) {
     if count > 0 {
-        tracing::info!(
-            code = "stopped_with_dead_letters",
-            open = count,
-            "stopping with open rows in the DLQ, which stay for the next instance of this relay. Another relay cannot \
-             publish them; to list them, run: {}",
-            command("dlq list")
-        );
+        let what = "stopping with open rows in the DLQ, which stay for the next instance of this relay. Another relay \
+                    cannot publish them";
+        let note = Problem::new(codes::STOPPED_WITH_DEAD_LETTERS, what)
+            .hint(Hint::new("to list them, run: ").walpost("dlq list"));
+        let _logged = Logged::begin(&note);
+        tracing::info!(code = "stopped_with_dead_letters", open = count, "{}", note.without_code());
     }
 }
 
@@ -202,7 +185,7 @@ pub(crate) fn undelivered(failure: &Failure) {
     tracing::warn!(
         code = "record_retried",
         class = ?failure.class,
-        reason = failure.reason,
+        reason = logged::reason(failure),
         "cannot deliver a record; retrying in order"
     );
 }
@@ -214,12 +197,16 @@ pub(crate) fn more_undelivered(records: u64) {
 
 /// Logs a failed sink reset.
 pub(crate) fn reset_failed(failure: &Failure) {
-    tracing::warn!(code = "sink_reset_failed", reason = failure.reason, "cannot reset the sink; retrying");
+    tracing::warn!(code = "sink_reset_failed", reason = logged::reason(failure), "cannot reset the sink; retrying");
 }
 
 /// Logs that replay and drop requests cannot be read. Publishing continues.
-pub(crate) fn marks_unread(reason: &str) {
-    tracing::warn!(code = "dlq_requests_unreadable", reason, "cannot read DLQ replay and drop requests; retrying");
+pub(crate) fn marks_unread(reason: &Problem) {
+    tracing::warn!(
+        code = "dlq_requests_unreadable",
+        reason = logged::reason(reason),
+        "cannot read DLQ replay and drop requests; retrying"
+    );
 }
 
 /// Logs that replay and drop requests can be read again.
@@ -233,8 +220,12 @@ pub(crate) fn dlq_gone() {
 }
 
 /// Logs a failed DLQ store operation.
-pub(crate) fn dlq_failed(reason: &str) {
-    tracing::warn!(code = "dlq_store_failed", reason, "a DLQ operation failed; its rows stay pending; retrying");
+pub(crate) fn dlq_failed(reason: &Problem) {
+    tracing::warn!(
+        code = "dlq_store_failed",
+        reason = logged::reason(reason),
+        "a DLQ operation failed; its rows stay pending; retrying"
+    );
 }
 
 /// Logs the catalog's description of an outbox. A dropped table has no columns.
@@ -249,12 +240,12 @@ pub(crate) fn described(table: &TableName, description: &Description) {
 }
 
 /// Logs a failed catalog query for an outbox.
-pub(crate) fn undescribed(table: &TableName, reason: &str, tries: u32, wait: Duration) {
+pub(crate) fn undescribed(table: &TableName, reason: Problem, tries: u32, wait: Duration) {
     let wait_ms = wait.as_millis();
     tracing::warn!(
         code = "outbox_describe_failed",
         %table,
-        reason,
+        reason = logged::reason(reason),
         tries,
         wait_ms,
         "cannot read the outbox's description from the catalog; retrying with the stream paused"
@@ -292,7 +283,7 @@ pub(crate) fn notice(notice: &Notice) {
         }
         Notice::Held(reason) => {
             log_finding!(
-                &Finding::warning(codes::ROWS_HELD, "", "delivery has stopped at one event", "").because(reason)
+                &Finding::warning(codes::ROWS_HELD, "", "delivery has stopped at one event", "").because(&**reason)
             );
         }
         Notice::GroupOld(age, timeout) => {

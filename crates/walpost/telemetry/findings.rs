@@ -8,7 +8,8 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
@@ -163,26 +164,63 @@ pub(crate) struct Detail {
     subject: String,
     message: String,
     cause: Option<String>,
+    /// The problems in `cause`, outermost first.
+    #[serde(default)]
+    causes: Vec<DetailCause>,
+    #[serde(default)]
+    topic: Option<String>,
     hint: Hint,
     pub(crate) rechecked: bool,
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct DetailCause {
+    code: String,
+    message: String,
+}
+
 impl Detail {
     pub(crate) fn new(list: List, finding: &Finding, is_rechecked: bool) -> Self {
-        let Finding { severity, code, subject, message, cause, hint, .. } = finding.clone();
-        let severity = severity_name(severity).to_owned();
-        Self { list, severity, code: code.name().to_owned(), subject, message, cause, hint, rechecked: is_rechecked }
+        let mut causes = Vec::new();
+        for cause in finding.causes() {
+            let is_innermost = cause.causes().next().is_none();
+            let message = if is_innermost { cause.without_code() } else { cause.summary() };
+            causes.push(DetailCause { code: cause.code.name().to_owned(), message });
+        }
+        Self {
+            list,
+            severity: severity_name(finding.severity).to_owned(),
+            code: finding.code.name().to_owned(),
+            subject: finding.subject.clone(),
+            message: finding.what.clone(),
+            cause: finding.cause.as_ref().map(ToString::to_string),
+            causes,
+            topic: finding.topic.as_deref().map(str::to_owned),
+            hint: finding.hint.clone(),
+            rechecked: is_rechecked,
+        }
     }
 
     pub(crate) fn into_finding(self) -> Finding {
-        let Self { severity, code, subject, message, cause, hint, .. } = self;
+        let Self { severity, code, subject, message, cause, causes, topic, hint, .. } = self;
         let mut known = [Severity::Note, Severity::Error].into_iter();
         let severity = known.find(|known| severity_name(*known) == severity).unwrap_or(Severity::Warning);
-        let (code, message) = match codes::find(&code) {
-            Some(entry) => (entry.code, message),
-            None => (codes::RELAY_REPORTS, format!("[{code}] {message}")),
+        let causes = causes.into_iter().rev().map(|cause| reported(&cause.code, cause.message));
+        let problem = reported(&code, message);
+        let problem = match (causes.reduce(|inner, outer| outer.because(inner)), cause) {
+            (Some(cause), _) => problem.because(cause),
+            (None, Some(text)) => problem.cause(text),
+            (None, None) => problem,
         };
-        Finding { severity, code, subject, message, cause, hint, missing_topic: None }
+        Finding::of(severity, subject, Problem { topic: topic.map(Into::into), ..problem.hint(hint) })
+    }
+}
+
+/// Returns a problem that another process reports. A later release can have a code that this one does not know.
+fn reported(code: &str, message: String) -> Problem {
+    match codes::find(code) {
+        Some(entry) => Problem::new(entry.code, message),
+        None => Problem::new(codes::RELAY_REPORTS, format!("{message} (code {code})")),
     }
 }
 
@@ -236,10 +274,11 @@ mod tests {
 
     #[test]
     fn detail_keeps_all_parts_and_the_code_of_a_later_release() {
-        let finding = warning("a").cause("b");
+        let inner = Problem::new(codes::TOPIC_MISSING, "c");
+        let finding = warning("a").of_topic("orders").because(Problem::new(codes::ROWS_HELD, "b").because(inner));
         let detail = Detail::new(List::Findings, &finding, false);
         assert_eq!(detail.clone().into_finding(), finding);
         let later = Detail { code: "later_code".to_owned(), ..detail }.into_finding();
-        assert_eq!((later.code, later.message.as_str()), (codes::RELAY_REPORTS, "[later_code] a"));
+        assert_eq!((later.code, later.what.as_str()), (codes::RELAY_REPORTS, "a (code later_code)"));
     }
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_postgres::admin::usage::Usage;
 
@@ -73,7 +74,8 @@ impl Assessment {
 
     /// Like [`warning`](Self::warning), as the error of a check.
     pub(crate) fn error(&self) -> Option<Finding> {
-        Some(Finding { severity: Severity::Error, subject: "guard".to_owned(), ..self.warning()? })
+        let problem = Problem { subject: "guard".to_owned(), ..self.warning()?.problem };
+        Some(Finding { severity: Severity::Error, problem })
     }
 }
 

@@ -140,16 +140,16 @@ fn held(stream: &StreamSnapshot, now: Moment) -> Option<Finding> {
     let since = now.since(stream.held_since?).as_secs();
     let held = reason(codes::ROWS_HELD, format!("delivery has been stopped at one event for {since} s"));
     if !is_held_by_route(stream) {
-        return Some(held.because(&failure.reason));
+        return Some(held.because(failure));
     }
     let defer = "with dead_letter.on_closed_route = \"defer\", only the events of this topic would wait";
-    Some(closed_route::explain(held, &failure.reason, defer))
+    Some(closed_route::explain(held, &failure.problem, defer))
 }
 
 fn is_held_by_route(stream: &StreamSnapshot) -> bool {
     let Some(failure) = &stream.view.stall_reason else { return false };
     let closed = [codes::TOPIC_MISSING, codes::TOPIC_NOT_AUTHORIZED, codes::DESTINATION_ROUTE_CLOSED];
-    stream.held_since.is_some() && closed.iter().any(|code| code.is_code_of(&failure.reason))
+    stream.held_since.is_some() && closed.contains(&failure.problem.code)
 }
 
 /// Returns why a streaming relay does not deliver. Unlike its readiness, this includes a new outage while events wait.
@@ -213,8 +213,11 @@ fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limi
         && let Some(age) = stalled(*since)
     {
         let message = format!("DLQ replay requests have been unreadable for {} s", age.as_secs());
-        let cause = cause.as_deref().unwrap_or("the DLQ store has not responded");
-        reasons.push(reason(codes::DLQ_REQUESTS_UNREADABLE, message).because(cause));
+        let unreadable = reason(codes::DLQ_REQUESTS_UNREADABLE, message);
+        reasons.push(match cause {
+            Some(cause) => unreadable.because(&**cause),
+            None => unreadable.cause("the DLQ store has not responded"),
+        });
     }
     reasons.extend(silence(stream, now, limits).or_else(|| unsent(snapshot, stream, now, limits)));
     reasons

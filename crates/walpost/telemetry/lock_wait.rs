@@ -60,14 +60,16 @@ pub(crate) fn hint(pid: i32) -> Hint {
 /// Logs that the relay is waiting for a lock, and shows the wait in `/readyz` and `walpost status`.
 fn record(status: &SharedStatus, wait: &LockWait) {
     let table = wait.relation.as_ref().map(ToString::to_string);
-    let message = wait.to_string();
-    let (code, message) = walpost_core::diagnostics::code::split(&message);
-    tracing::warn!(code, table, blockers = ?wait.blockers, "{message}");
+    let problem = wait.problem();
+    let logged = walpost_core::problem::logged::Logged::begin(&problem);
+    tracing::warn!(code = problem.code.name(), table, blockers = ?wait.blockers, "{}", problem.without_code());
+    drop(logged);
     let phase = status.lock().phase.clone();
     if phase == Phase::Starting || phase.awaits_stream() {
-        status.enter(Phase::Reconnecting(wait.to_string()));
+        status.enter(Phase::Reconnecting(problem.clone()));
         if let Some(pid) = wait.blockers.first() {
-            let finding = Finding::error(codes::WAITING_FOR_LOCK, table.unwrap_or_default(), message, hint(*pid));
+            let finding =
+                Finding::error(codes::WAITING_FOR_LOCK, table.unwrap_or_default(), problem.without_code(), hint(*pid));
             status.show_findings(CONNECTING, vec![finding], true);
         }
     }

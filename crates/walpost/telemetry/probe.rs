@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_postgres::admin::usage::{Usage, usage};
@@ -58,7 +59,7 @@ impl Probe {
             if measures && Instant::now() >= measure_at {
                 match self.measure(&mut session).await {
                     Ok(usage) => record_usage(status, usage),
-                    Err(error) => record_failure(status, chain(&error)),
+                    Err(error) => record_failure(status, &error.problem()),
                 }
                 measure_at = Instant::now() + INTERVAL;
             }
@@ -142,12 +143,12 @@ fn record_usage(status: &SharedStatus, usage: Usage) {
 }
 
 /// Counts a failed query. Only the first of a series is logged, because the reconnect loop reports the same outage.
-fn record_failure(status: &SharedStatus, reason: String) {
+fn record_failure(status: &SharedStatus, reason: &Problem) {
     let finding = Finding::warning(codes::SLOT_METRICS_FAILED, "", "cannot query the slot metrics; retrying", "");
-    let finding = finding.cause(&reason);
+    let finding = finding.because(reason);
     let mut snapshot = status.lock();
     snapshot.server.failures += 1;
-    if snapshot.server.failure.replace(reason).is_none() {
+    if snapshot.server.failure.replace(reason.to_string()).is_none() {
         log_finding!(&finding);
     } else if snapshot.link.is_some() {
         lasting::show(finding, Lifetime::UntilCleared);

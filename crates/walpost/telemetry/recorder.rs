@@ -11,6 +11,7 @@ use walpost_core::codes;
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::Refusal;
+use walpost_core::problem::Problem;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, Session, View};
 use walpost_core::wal::traffic::Traffic;
@@ -44,11 +45,11 @@ pub(crate) struct Recorder {
     checkpoint_due_since: Option<Moment>,
     checkpointed_at: Option<Moment>,
     /// Lasts until the sink has answered for a record, if any is waiting. A probe alone proves too little.
-    sink_outage: Option<(String, Moment)>,
+    sink_outage: Option<(Problem, Moment)>,
     /// Whether the sink's own probe succeeds.
     is_sink_reachable: bool,
     poll_outage: PollOutage,
-    unreadable_requests: Option<(Option<Arc<str>>, Moment)>,
+    unreadable_requests: Option<(Option<Arc<Problem>>, Moment)>,
     publishing: Publishing,
     past_rate_limited: Duration,
     /// Set if spans are exported.
@@ -131,7 +132,7 @@ impl Recorder {
 
     /// Counts a failed delivery report. Unless the broker has rejected the record, it may have stored it.
     pub(crate) fn report_failed(&mut self, failure: &Failure) {
-        if codes::RECORD_NOT_SENT.is_code_of(&failure.reason) {
+        if failure.problem.code == codes::RECORD_NOT_SENT {
             return;
         }
         self.undelivered(failure);
@@ -158,18 +159,18 @@ impl Recorder {
     }
 
     /// Records why the sink is unreachable, or `None` if it is reachable.
-    pub(crate) fn sink_unreachable(&mut self, reason: Option<&str>) {
+    pub(crate) fn sink_unreachable(&mut self, reason: Option<&Problem>) {
         self.is_sink_reachable = reason.is_none();
         match (&mut self.sink_outage, reason) {
             (_, None) => {}
             (Some((known, _)), Some(reason)) if known == reason => {}
             (Some((known, _)), Some(reason)) => reason.clone_into(known),
-            (known, Some(reason)) => *known = Some((reason.to_owned(), self.status.clock().now())),
+            (known, Some(reason)) => *known = Some((reason.clone(), self.status.clock().now())),
         }
     }
 
     /// Records the cause and start time of a failure to read DLQ replay requests, or `None` if they are readable.
-    pub(crate) fn marks_unread(&mut self, unread: Option<(Option<Arc<str>>, Moment)>) {
+    pub(crate) fn marks_unread(&mut self, unread: Option<(Option<Arc<Problem>>, Moment)>) {
         self.unreadable_requests = unread;
     }
 
@@ -217,15 +218,16 @@ impl Recorder {
         // The reason may have been reported before the session finished draining.
         if !snapshot.phase.awaits_stream() {
             snapshot.down_since = now;
-            snapshot.phase = Phase::Reconnecting("the connection has just ended".to_owned());
+            snapshot.phase =
+                Phase::Reconnecting(Problem::new(codes::POSTGRES_STREAM_ENDED, "the connection has just ended"));
         }
     }
 
     /// Records that the relay will reconnect after a delay. `cause` is the metric label for `reason`.
-    pub(crate) fn reconnecting(&mut self, cause: &'static str, reason: &str) {
+    pub(crate) fn reconnecting(&mut self, cause: &'static str, reason: &Problem) {
         *self.totals.reconnects.entry(cause).or_default() += 1;
         self.status.lock().totals.clone_from(&self.totals);
-        self.status.enter(Phase::Reconnecting(reason.to_owned()));
+        self.status.enter(Phase::Reconnecting(reason.clone()));
     }
 
     /// Sets the circuit breaker's state between two sessions. In exactly-once mode, a failing broker ends the session,
@@ -283,9 +285,9 @@ impl Recorder {
     }
 
     /// Records that another process holds the slot.
-    pub(crate) fn standing_by(&mut self, reason: &str) {
+    pub(crate) fn standing_by(&mut self, reason: &Problem) {
         self.set_breaker(Breaker::Closed);
-        self.status.enter(Phase::StandingBy(reason.to_owned()));
+        self.status.enter(Phase::StandingBy(reason.clone()));
         let mut snapshot = self.status.lock();
         snapshot.down_since = self.status.clock().now();
         // Only the active instance keeps these current.

@@ -24,6 +24,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 
 use self::access::{Access, Policy};
@@ -282,9 +284,9 @@ fn document() -> Response<Full<Bytes>> {
 }
 
 fn unauthorized() -> Response<Full<Bytes>> {
-    let message =
-        "[http_token_rejected] the token is missing or wrong; send http.token as Authorization: Bearer TOKEN\n";
-    let mut response = text(StatusCode::UNAUTHORIZED, message.to_owned());
+    let message = Problem::new(codes::HTTP_TOKEN_REJECTED, "the token is missing or wrong")
+        .hint("send http.token as Authorization: Bearer TOKEN");
+    let mut response = text(StatusCode::UNAUTHORIZED, format!("{message}\n"));
     response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"walpost\""));
     response
 }

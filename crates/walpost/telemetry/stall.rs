@@ -8,7 +8,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use walpost_core::codes::Code;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::logged;
 
 use super::health::{self, Limits};
 use super::status::SharedStatus;
@@ -26,7 +28,7 @@ pub(crate) async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
         let snapshot = status.read();
         let reasons = health::stalls(&snapshot, status.clock().now(), limits);
         if logged.add(&reasons) {
-            let reason = Vec::from_iter(reasons.iter().map(Finding::to_string)).join("; ");
+            let reason = logged::reason(Problem::joined(reasons.iter().map(|reason| &reason.problem)));
             tracing::warn!(code = "delivery_stalled", reason, "delivery is stalled");
         }
         let delivered = snapshot.totals.delivered;
@@ -98,7 +100,12 @@ mod tests {
     #[test]
     fn a_stall_is_logged_again_only_when_its_cause_changes() {
         let stalled = health::reason(codes::SINK_STALLED, "b");
-        let held = |message, cause| [health::reason(codes::ROWS_HELD, message).cause(cause), stalled.clone()];
+        let held = |message, cause| {
+            [
+                health::reason(codes::ROWS_HELD, message).because(Problem::from_stored(codes::UNEXPECTED, cause)),
+                stalled.clone(),
+            ]
+        };
         let mut logged = LoggedCodes::default();
         assert!(!logged.add(&[]));
         assert!(logged.add(&held("for 2 s", "[record_too_large] a")));

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, View};
@@ -79,9 +80,9 @@ pub(crate) struct Snapshot {
     /// The measurements of the server and the slot.
     pub server: ServerSnapshot,
     /// Why the sink is unreachable, and when that was first detected.
-    pub sink_outage: Option<(String, Moment)>,
+    pub sink_outage: Option<(Problem, Moment)>,
     /// While DLQ replay requests cannot be read: the error, if known, and the time when the failure began.
-    pub marks_unread: Option<(Option<Arc<str>>, Moment)>,
+    pub marks_unread: Option<(Option<Arc<Problem>>, Moment)>,
     /// The DLQ counts, once a session has started.
     pub dlq: Option<DlqSnapshot>,
     /// Values that records did not preserve, since the process started.
@@ -140,9 +141,9 @@ pub(crate) enum Phase {
     #[default]
     Starting,
     /// Another process holds the slot, as the message explains.
-    StandingBy(String),
+    StandingBy(Problem),
     /// The stream is down for the given reason.
-    Reconnecting(String),
+    Reconnecting(Problem),
     /// The stream waits for a backfill, whose progress this is.
     Backfilling(String),
     /// The stream waits for an automatic fill, whose progress this is.

@@ -2,7 +2,6 @@
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
 
 use super::health::reason;
 
@@ -58,9 +57,7 @@ impl Takeover {
     /// Returns one reason for each obstacle.
     pub(crate) fn failures(&self) -> impl Iterator<Item = Finding> {
         self.obstacles.iter().flatten().map(|Obstacle { finding, .. }| {
-            let cause = Finding { hint: Hint::default(), ..Finding::clone(finding) };
-            let failure = reason(codes::TAKEOVER_CHECK_FAILED, "this instance cannot publish");
-            failure.cause(cause.to_string()).also(finding.hint.clone())
+            reason(codes::TAKEOVER_CHECK_FAILED, "this instance cannot publish").because(&**finding)
         })
     }
 

@@ -20,7 +20,6 @@ use bytes::Bytes;
 pub(crate) use export::Exporter;
 use options::Sampler;
 use tokio::sync::mpsc::Sender;
-use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
 use walpost_core::record::Record;
@@ -108,7 +107,7 @@ impl Tracer {
             return;
         };
         let failure = delivery.outcome.as_ref().err();
-        let error = failure.map(|failure| code::split(&failure.reason).0.unwrap_or("_OTHER").to_owned());
+        let error = failure.map(|failure| failure.problem.code.name().to_owned());
         slot.send(Finished { open, label: label(), committed, reported, error });
     }
 

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime};
 use walpost_core::time::Moment;
@@ -39,10 +40,10 @@ impl Upkeep {
         Self { status: status.clone(), finding, patience, failing_since: None }
     }
 
-    /// Records one run. An error is given as its message.
-    pub(crate) fn record(&mut self, outcome: Result<(), String>) {
+    /// Records one run.
+    pub(crate) fn record(&mut self, outcome: Result<(), Problem>) {
         let Err(reason) = outcome else { return self.end() };
-        tracing::debug!(subject = self.finding.subject, reason, "{}", self.finding.message);
+        tracing::debug!(subject = self.finding.subject, %reason, "{}", self.finding.what);
         if self.status.lock().link.is_none() {
             return self.end();
         }
@@ -50,7 +51,7 @@ impl Upkeep {
         if now.since(*self.failing_since.get_or_insert(now)) >= self.patience {
             let mut finding = self.finding.clone();
             // The job's own hint only guesses at the cause.
-            if let Some(advice) = codes::in_message(&reason).filter_map(|entry| entry.advice).last() {
+            if let Some(advice) = reason.codes().filter_map(|code| code.entry().advice).last() {
                 finding.hint = advice.next_step.into();
             }
             raise_once(finding.because(&reason), Lifetime::UntilCleared);

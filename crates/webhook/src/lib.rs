@@ -38,7 +38,8 @@ const KEYS: &[Key] = &[
         is_required: true,
         samples: [r#""https://example.com/events/{topic}""#, r#""https://example.com/""#],
         doc: &[
-            "Where to post. Required. `{topic}`, `{key}`, `{type}` and `{partition}` in its path or query stand for the",
+            "Where to post. Required. `{topic}`, `{key}`, `{type}` and `{partition}` in its path or query stand for \
+             the",
             "escaped values of the record. A user and password in it are sent as basic authentication.",
         ],
     },

@@ -14,7 +14,7 @@ pub(super) fn request<E: ProvideErrorMetadata + Error + 'static>(target: &str, e
         return answer(target, &code, error.message(), status.is_client_error());
     }
     let mut causes = std::iter::successors(Some::<&(dyn Error + 'static)>(error), |&error| error.source());
-    let failed = |kind| SendError::new(kind, format!("a request for {target} failed: {}", chain(error)));
+    let failed = |kind| SendError::new(kind, format!("a request for {target} failed")).cause(chain(error));
     match causes.find_map(|cause| cause.downcast_ref()) {
         Some(walpost_http::Error::ResponseTimeout(_)) => failed(ErrorKind::TimedOut),
         None | Some(walpost_http::Error::Exchange(_)) => failed(ErrorKind::Temporary),

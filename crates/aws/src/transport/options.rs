@@ -4,6 +4,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use aws_credential_types::Credentials;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::options::OptionError;
 use walpost_http::{Network, Uri};
 use walpost_sink::{Exempt, Node, Placeholder, Template, Values};
@@ -61,7 +63,10 @@ impl Options {
         let reason = format!("write {form}, where NAME has only letters, digits, -, _, {{topic}} and a final .fifo");
         let target = target.filter(Target::is_valid).ok_or_else(|| OptionError::new(key, reason))?;
         let region = values.text("region").or(target.region).filter(|region| is_name(region));
-        let no_region = || OptionError::new("region", "[config_missing_key] set region, for example to \"us-east-1\"");
+        let no_region = || {
+            let reason = Problem::new(codes::CONFIG_MISSING_KEY, "set region, for example to \"us-east-1\"");
+            OptionError::new("region", reason)
+        };
         let bad_endpoint =
             || OptionError::new("endpoint", "write an http:// or https:// URL with only a host and a port");
         let endpoint = values.text("endpoint").map(|text| origin(text).ok_or_else(bad_endpoint)).transpose()?;
@@ -154,7 +159,11 @@ fn login(values: &Values) -> Result<Login, OptionError> {
         [None, Some(id), Some(secret), token] => {
             Ok(Login::Key(Credentials::new(id, secret, token.map(str::to_owned), None, "walpost")))
         }
-        _ => Err(OptionError::new("", "[config_conflict] set profile, or both access_key_id and secret_access_key")),
+        _ => {
+            let reason =
+                Problem::new(codes::CONFIG_CONFLICT, "set profile, or both access_key_id and secret_access_key");
+            Err(OptionError::new("", reason))
+        }
     }
 }
 

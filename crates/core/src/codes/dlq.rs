@@ -1,7 +1,7 @@
 //! The codes for dead letters.
 
 use super::Advice;
-use crate::diagnostics::finding::Severity;
+use crate::diagnostics::severity::Severity;
 
 section! {
     DEAD_LETTERS_SECTION: "Dead letters",
@@ -14,8 +14,8 @@ section! {
     ROWS_DEFERRED = "rows_deferred" (Lasting):
         "Events are [deferred](dead-letters.md#closed-topics). Open their topic, or deploy the file with their outbox.";
     SHARED_KEY_DEFERRED = "shared_key_deferred":
-        "The next event must follow deferred events of another outbox, which have the same key and topic. Fix the cause \
-         of `rows_deferred`.";
+        "The next event must follow deferred events of another outbox, which have the same key and topic. Fix the \
+         cause of `rows_deferred`.";
     DLQ_FLOOD_LIMIT = "dlq_flood_limit": "The DLQ has reached `dead_letter.flood_limit`. Replay or drop dead letters.",
         Advice::cause(Severity::Error, "The DLQ is full", "dead-letters-appear",
             "Replay or drop dead letters, or raise `dead_letter.flood_limit` or `dead_letter.parked_bytes` and \
@@ -89,7 +89,8 @@ section! {
     DLQ_ERASE_AMBIGUOUS = "dlq_erase_ambiguous":
         "The key has dead letters in several outboxes or routes. Narrow the erasure with `--route` or `--outbox`.";
     DLQ_TOO_LATE = "dlq_too_late":
-        "The relay has sent the event, or may have begun to. See [cancelled requests](dlq-details.md#cancelled-requests).";
+        "The relay has sent the event, or may have begun to. See [cancelled \
+         requests](dlq-details.md#cancelled-requests).";
     DLQ_ROW_LARGE = "dlq_row_large" (Passing):
         "The relay is about to store or send a very large row. If it then runs out of memory, raise its limit.";
     DLQ_ROWS_FILTERED = "dlq_rows_filtered" (Passing): "The relay dropped deferred rows that its filters now exclude.";

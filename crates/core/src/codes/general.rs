@@ -9,12 +9,14 @@ section! {
     SERVER_UNREACHABLE = "server_unreachable": "A server did not answer. Try again.";
     CHECK_FAILED = "check_failed" (Lasting): "A check could not query the database. Fix the cause and try again.";
     STATUS_LIMITED = "status_limited":
-        "`status` ran with another role than the relay's. As an error, the role lacks [a grant](security.md#a-role-for-on-call).";
+        "`status` ran with another role than the relay's. As an error, the role lacks [a \
+         grant](security.md#a-role-for-on-call).";
     OUTPUT_CLOSED = "output_closed": "The reader of standard output has exited. Restart both.";
     OUTPUT_FAILED = "output_failed":
         "Standard output or an output file cannot be written. Check space and permissions.";
     FILE_TOO_LARGE = "file_too_large": "An input file exceeds the size limit. Check the path.";
-    FILE_ENCODING = "file_encoding": "An input file is neither UTF-8 nor UTF-16 with a byte order mark. Save it as UTF-8.";
+    FILE_ENCODING = "file_encoding":
+        "An input file is neither UTF-8 nor UTF-16 with a byte order mark. Save it as UTF-8.";
 }
 
 section! {

@@ -1,7 +1,7 @@
 //! The codes for events that need no action.
 
 use super::Advice;
-use crate::diagnostics::finding::Severity;
+use crate::diagnostics::severity::Severity;
 
 section! {
     NORMAL_OPERATION_SECTION: "Normal operation",
@@ -43,7 +43,8 @@ section! {
     KAFKA_CLIENT_ADDED = "kafka_client_added": "Requests were queueing, so the relay sends through one more client.";
     KAFKA_CLIENTS_CLOSED = "kafka_clients_closed": "The relay has returned to one Kafka client.";
     KAFKA_CLIENT_RENEWED = "kafka_client_renewed":
-        "The client was recreated, because many of its topics were deleted. With exactly once, the relay then reconnects.";
+        "The client was recreated, because many of its topics were deleted. With exactly once, the relay then \
+         reconnects.";
     DLQ_TOPIC_CREATED = "dlq_topic_created": "The DLQ topic was created.";
     DLQ_REQUESTS_READABLE = "dlq_requests_readable": "Replay and drop requests can be read again.";
     DLQ_ENTRY_SENT = "dlq_entry_sent": "A dead letter was replayed.";

@@ -1,7 +1,7 @@
 //! The codes for repairs, backfills, pruning and comparisons.
 
 use super::Advice;
-use crate::diagnostics::finding::Severity;
+use crate::diagnostics::severity::Severity;
 
 section! {
     REPAIR_SECTION: "Repair",
@@ -95,7 +95,8 @@ section! {
     TIME_COLUMN_NEEDED = "time_column_needed" (Lasting):
         "The table has no time column with a usual name. Set `outbox.time_column`.";
     TIME_COLUMN_AMBIGUOUS = "time_column_ambiguous" (Lasting):
-        "The record's timestamp decides the age of a row, although the table has an insert time. Set `outbox.time_column`.";
+        "The record's timestamp decides the age of a row, although the table has an insert time. Set \
+         `outbox.time_column`.";
     TIME_COLUMN_INVALID = "time_column_invalid" (Lasting):
         "The named time column is missing or not a timestamp. Choose another.";
     OUTBOX_DELETE_DENIED = "outbox_delete_denied":

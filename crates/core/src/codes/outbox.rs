@@ -1,7 +1,7 @@
 //! The codes for the publication and the outbox tables.
 
 use super::Advice;
-use crate::diagnostics::finding::Severity;
+use crate::diagnostics::severity::Severity;
 
 section! {
     PUBLICATION_AND_OUTBOX_TABLES_SECTION: "Publication and outbox tables",
@@ -77,9 +77,11 @@ section! {
     OUTBOX_ROWS_SKIPPED = "outbox_rows_skipped" (Lasting):
         "Rows have missed the stream. [Send them, or accept the gap](outboxes.md#skipped-rows).";
     OUTBOX_ROWS_MAYBE_SKIPPED = "outbox_rows_maybe_skipped" (Lasting):
-        "A change of the table or its publication could hide a gap. [Verify it, or accept it](outboxes.md#skipped-rows).";
+        "A change of the table or its publication could hide a gap. [Verify it, or accept \
+         it](outboxes.md#skipped-rows).";
     GAP_STAYS_OPEN = "gap_stays_open" (Passing):
-        "A command has not sent or verified every row of a [gap](outboxes.md#skipped-rows). The hint has the next step.";
+        "A command has not sent or verified every row of a [gap](outboxes.md#skipped-rows). The hint has the next \
+         step.";
     GAP_CLOSED = "gap_closed": "Every row of a gap was sent, or was found at the destination.";
     PUBLICATION_SHARED = "publication_shared":
         "Another reader may need what `--alter-publication` removes. Give each reader its own publication, and confirm \

@@ -1,7 +1,7 @@
 //! The codes for the slot and the checkpoint.
 
 use super::Advice;
-use crate::diagnostics::finding::Severity;
+use crate::diagnostics::severity::Severity;
 
 section! {
     SLOT_SECTION: "Slot",

@@ -16,15 +16,17 @@
 //! survives the abort. It passes from session to session until the records are committed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::attempts::Attempts;
 use crate::dlq::{Cause, DeadLetterId};
 use crate::position::Identity;
+use crate::problem::Problem;
 
 /// The state of the search for bad records in failed batches.
 ///
-/// In exactly-once mode, a session receives it in [`Start::bisection`](crate::wal::session::Start::bisection) and returns
-/// it in [`End::bisection`](crate::wal::session::End::bisection).
+/// In exactly-once mode, a session receives it in [`Start::bisection`](crate::wal::session::Start::bisection) and
+/// returns it in [`End::bisection`](crate::wal::session::End::bisection).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bisection {
     /// Suspect rows, each with the part in which it is retried.
@@ -36,7 +38,7 @@ pub struct Bisection {
     /// Replays that failed, and must be sent alone from now on.
     suspect_replays: BTreeSet<DeadLetterId>,
     /// Replays that failed alone, with the error. Their dead letters stay open; only the failure remains to be stored.
-    rejected_replays: BTreeMap<DeadLetterId, String>,
+    rejected_replays: BTreeMap<DeadLetterId, Arc<Problem>>,
     /// Replays that are known to be marked with `--changed`, and whose outcome is not stored yet.
     changed_replays: BTreeSet<DeadLetterId>,
     pub(super) attempts: Attempts,
@@ -105,9 +107,9 @@ impl Bisection {
     }
 
     /// Records that a replay failed alone.
-    pub(super) fn reject_replay(&mut self, id: DeadLetterId, reason: String) {
+    pub(super) fn reject_replay(&mut self, id: DeadLetterId, problem: Arc<Problem>) {
         self.suspect_replays.insert(id);
-        self.rejected_replays.insert(id, reason);
+        self.rejected_replays.insert(id, problem);
     }
 
     /// Returns the cause to dead-letter a row with, if it failed alone.
@@ -116,7 +118,7 @@ impl Bisection {
     }
 
     /// Returns the error of a failed replay whose outcome is not stored yet.
-    pub(crate) fn replay_error(&self, id: DeadLetterId) -> Option<&String> {
+    pub(crate) fn replay_error(&self, id: DeadLetterId) -> Option<&Arc<Problem>> {
         self.rejected_replays.get(&id)
     }
 

@@ -36,7 +36,8 @@ use super::throttle::Throttle;
 use crate::codes;
 use crate::delivery::ledger::{Item, Ledger, Origin, Report};
 use crate::diagnostics::failure::{Class, Failure};
-use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request, deferral};
+use crate::dlq::deferral::Deferred;
+use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request};
 use crate::port::{Delivery, Refusal, Ticket, Window};
 use crate::position::Identity;
 use crate::record::Record;
@@ -98,7 +99,7 @@ enum Decision {
     Publish,
     DeadLetter(Cause),
     /// Leave a replay in the DLQ with this reason, because its topic is not due for a probe.
-    Return(DeadLetterId, String),
+    Return(DeadLetterId, Cause),
     Hold(Failure),
     /// Wait until this time for the row's key to be unparked.
     Wait(Moment),
@@ -407,16 +408,18 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let retry = held.and_then(|held| held.retry.as_ref());
         let rejection = retry.map(|(cause, _)| cause).or_else(|| self.bisection.rejection(*identity));
         let cause = match (made, rejection) {
-            (Err(error), _) if deferral::is_unlisted(&error.reason) => Cause::Route(error.reason.clone()),
+            (Err(error), _) if error.problem.code == codes::OUTBOX_UNLISTED => {
+                Cause::Deferred(Deferred::unlisted(&row.head.table).into())
+            }
             // As a parked entry, it would be published without anybody's decision.
-            (Err(error), _) if codes::MESSAGE_NOT_TRANSACTIONAL.is_code_of(&error.reason) => {
-                Cause::Row(error.reason.clone())
+            (Err(error), _) if error.problem.code == codes::MESSAGE_NOT_TRANSACTIONAL => {
+                Cause::Row(Arc::clone(&error.problem))
             }
             _ if status == KeyStatus::Parked => Cause::Parked,
-            (Err(error), _) => Cause::Row(error.reason.clone()),
+            (Err(error), _) => Cause::Row(Arc::clone(&error.problem)),
             (Ok(_), Some(cause)) => cause.clone(),
             (Ok(_), None) => match self.closed_topic(ticket) {
-                Some(closed) => Cause::Route(closed.reason.clone()),
+                Some(closed) => closed.cause.clone(),
                 None => return Decision::Publish,
             },
         };
@@ -431,7 +434,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     fn decide_replay(&self, ticket: Ticket, id: DeadLetterId, now: Moment) -> Decision {
         match self.closed_topic(ticket) {
-            Some(closed) if now < closed.paused_until => Decision::Return(id, closed.reason.clone()),
+            Some(closed) if now < closed.paused_until => Decision::Return(id, closed.cause.clone()),
             _ if self.bisection.is_suspect_replay(id) => Decision::PublishAlone,
             _ => Decision::Publish,
         }
@@ -477,7 +480,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         // The topic may have no deferred row that could probe it.
         let retry = retry.or_else(|| {
             let closed = self.closed_topic(ticket)?;
-            Some((Cause::Route(closed.reason.clone()), closed.paused_until.max(now.after(MIN_PAUSE))))
+            Some((closed.cause.clone(), closed.paused_until.max(now.after(MIN_PAUSE))))
         });
         self.held = Some(HeldRow { ticket, limit_error, retry });
     }

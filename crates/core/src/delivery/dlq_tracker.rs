@@ -44,12 +44,14 @@ use open_entries::{Footprint, KeyEntries, OpenEntries};
 use queue::Queue;
 pub(crate) use unparking::KeyStatus;
 
+use crate::codes;
 use crate::delivery::ledger::Ledger;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::deferral::Deferral;
 use crate::dlq::{Cause, Conclusion, DeadLetterId, Inventory, Marked, ParkingKey, Policy, TableNames, WalRow};
 use crate::port::Ticket;
 use crate::position::{Identity, Place};
+use crate::problem::Problem;
 use crate::router::row_fields::RowFields;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
@@ -204,16 +206,16 @@ impl DlqTracker {
         row: &WalRow,
     ) -> Option<Failure> {
         match cause {
-            Cause::Row(reason) | Cause::Route(reason) if cause.is_root() => {
+            Cause::Row(problem) | Cause::Route(problem) => {
                 if self.open.roots < self.policy.flood_limit {
                     return None;
                 }
-                Some(flood_limit_error(self.open.roots, self.uncommitted_writes, self.policy.flood_limit, reason))
+                Some(flood_limit_error(self.open.roots, self.uncommitted_writes, self.policy.flood_limit, problem))
             }
-            Cause::Route(reason) if self.exceeds_key_limit(ticket, identity, row) => {
-                Some(key_limit_error(self.parked_keys(), reason))
+            Cause::Deferred(deferred) if self.exceeds_key_limit(ticket, identity, row) => {
+                Some(key_limit_error(self.parked_keys(), deferred.problem()))
             }
-            Cause::Row(_) | Cause::Route(_) | Cause::Parked => {
+            Cause::Deferred(_) | Cause::Parked => {
                 let bytes = self.open.parked_bytes.saturating_add(row.stored_bytes(self.policy.keep));
                 // The first row is always admitted, because one that exceeds the limit by itself could never be parked.
                 if bytes <= self.policy.parked_bytes || self.open.parked_bytes == 0 {
@@ -322,7 +324,7 @@ impl DlqTracker {
         let Some(write) = self.writes.confirm(|write| write.ticket == ticket) else { return false };
         match write.cause {
             Cause::Parked => self.counts.parked += 1,
-            Cause::Row(_) | Cause::Route(_) => self.counts.failed += 1,
+            Cause::Row(_) | Cause::Route(_) | Cause::Deferred(_) => self.counts.failed += 1,
         }
         let key_of_duplicate = if is_new { None } else { write.footprint.key.as_ref() };
         if let Some(entries) = key_of_duplicate.and_then(|key| self.open.key_entries_mut(key)) {
@@ -361,7 +363,7 @@ impl DlqTracker {
     }
 
     /// Handles a store failure. The outcome of all unanswered commands is unknown, so they are resubmitted later.
-    pub(crate) fn store_failed(&mut self, reason: &str, now: Moment) {
+    pub(crate) fn store_failed(&mut self, cause: Problem, now: Moment) {
         let until = now.after(self.backoff.next_wait());
         // With no write or conclusion submitted, the failed operation was a read.
         let is_read = self.writes.submitted == 0 && self.conclusions.submitted == 0;
@@ -369,8 +371,8 @@ impl DlqTracker {
         self.cancel_all_unparking();
         self.resubmit_at(until);
         let verb = if is_read { "read" } else { "write to" };
-        self.stall_reason =
-            Some(Failure::new(Class::Sink, format!("[dlq_store_failed] cannot {verb} the DLQ: {reason}")));
+        let problem = Problem::new(codes::DLQ_STORE_FAILED, format!("cannot {verb} the DLQ")).because(cause);
+        self.stall_reason = Some(Failure::new(Class::Sink, problem));
     }
 
     /// Schedules all unanswered commands to be submitted again at `moment`.

@@ -153,7 +153,9 @@ impl<P: Copy> Resender<P> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codes;
     use crate::position::{Identity, NO_TIMELINE};
+    use crate::problem::Problem;
     use crate::protocol::lsn::Lsn;
     use crate::record::Headers;
 
@@ -183,7 +185,7 @@ mod tests {
             resender.push(record.clone(), position);
         }
         assert_eq!(published(&mut resender), [0, 1, 2, 3]);
-        let failed = |class| Err(Failure::new(class, "no"));
+        let failed = |class| Err(Failure::new(class, Problem::new(codes::UNEXPECTED, "no")));
         for (ticket, outcome) in [(2, Ok(())), (3, failed(Class::Withdrawn)), (1, failed(Class::Sink)), (0, Ok(()))] {
             resender.reported(Delivery { ticket: Ticket(ticket), outcome });
         }

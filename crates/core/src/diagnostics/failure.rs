@@ -1,9 +1,11 @@
 //! Delivery failures, and the classes that determine how the relay handles them.
 //!
-//! Each adapter classifies its errors where they occur. The class alone decides what happens to a record. Only the
-//! reports for people take a reason apart, with `problem::text`.
+//! Each adapter classifies its errors where they occur. The class alone decides what happens to a record.
 
 use std::error::Error;
+use std::sync::Arc;
+
+use crate::problem::Problem;
 
 /// The kind of a delivery failure, which determines whether and when a retry can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -24,19 +26,32 @@ pub enum Class {
 
 /// One failed delivery, classified by the sink.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}")]
+#[error("{problem}")]
 pub struct Failure {
     /// Determines how the relay handles the failure.
     pub class: Class,
-    /// A self-contained message that says what failed, where, and what to do. It starts with a
-    /// [code](crate::diagnostics::code).
-    pub reason: String,
+    /// What failed, where, and what to do. The records of a batch share it.
+    pub problem: Arc<Problem>,
+    /// Whether the sink knew that the route is closed, and did not send the record. It then needs no reset.
+    pub is_untried: bool,
 }
 
 impl Failure {
     /// Creates a failure.
-    pub fn new(class: Class, reason: impl Into<String>) -> Self {
-        Self { class, reason: reason.into() }
+    pub fn new(class: Class, problem: impl Into<Problem>) -> Self {
+        Self { class, problem: Arc::new(problem.into()), is_untried: false }
+    }
+}
+
+impl From<&Failure> for Problem {
+    fn from(failure: &Failure) -> Self {
+        Self::clone(&failure.problem)
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Self {
+        Arc::unwrap_or_clone(failure.problem)
     }
 }
 

@@ -1,6 +1,10 @@
 //! Why a row has no record, or none yet.
 
+use std::sync::Arc;
+
 use super::row_error::RowError;
+use crate::codes;
+use crate::problem::Problem;
 
 /// The error of routing a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,8 +21,8 @@ pub enum RouteError {
 /// Why a schema is unavailable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingSchema {
-    /// The error message.
-    pub reason: String,
+    /// What is unavailable, and why.
+    pub problem: Arc<Problem>,
     /// Whether the registry has answered, and has no usable schema.
     pub is_missing: bool,
 }
@@ -29,8 +33,10 @@ impl RouteError {
     pub fn into_rejection(self) -> RowError {
         match self {
             Self::Rejected(error) => error,
-            Self::Pending(pending) => RowError::new(pending.reason),
-            Self::Filtered => RowError::new("[row_filtered] a filter of the outbox excludes the row"),
+            Self::Pending(pending) => RowError { problem: pending.problem },
+            Self::Filtered => {
+                RowError::new(Problem::new(codes::ROW_FILTERED, "a filter of the outbox excludes the row"))
+            }
         }
     }
 }

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use crate::dlq::deferral::Deferred;
+use crate::problem::Reason;
 use crate::protocol::lsn::Lsn;
 use crate::table::TableName;
 use crate::time::Timestamp;
@@ -186,6 +188,14 @@ pub struct Listed {
     pub age: Duration,
 }
 
+impl Listed {
+    /// Returns what it waits for, if it is deferred.
+    #[must_use]
+    pub fn deferred(&self) -> Option<Deferred> {
+        Deferred::from_stored(self.reason.as_deref()?)
+    }
+}
+
 /// A dead letter that cannot be parsed, because it is corrupt or a newer walpost version wrote it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unreadable {
@@ -194,7 +204,7 @@ pub struct Unreadable {
     /// The key of that record.
     pub key: String,
     /// The parse error.
-    pub reason: String,
+    pub reason: Reason,
 }
 
 /// The effect of marking on the dead letters of one key, or on an outbox's dead letters without a key.

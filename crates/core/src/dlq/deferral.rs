@@ -1,8 +1,7 @@
 //! Deferred rows wait in the DLQ for their route to open, and then leave without an operator.
 //!
-//! The released causes cannot grow, so a deferred row has the cause `route` and a reason of the form
-//! `[row_deferred] ROUTE is closed: CAUSE`. That form is a stored format. An earlier release takes the row for an
-//! ordinary dead letter, and keeps its key parked.
+//! The DLQ table stores a deferred row with the cause `route` and a reason of the form
+//! `[row_deferred] ROUTE is closed: CAUSE`. Only this module and the table's SQL know that format.
 //!
 //! Only the first row of a key is deferred. The later ones are parked, and follow it automatically.
 //!
@@ -12,9 +11,12 @@
 
 use std::collections::BTreeSet;
 
+use crate::codes;
+use crate::problem::Problem;
 use crate::table::TableName;
 
-const PREFIX: &str = "[row_deferred] ";
+/// The start of a deferred row's stored reason.
+pub const PREFIX: &str = "[row_deferred] ";
 
 /// Separates the route from the cause in a reason.
 pub const SEPARATOR: &str = " is closed: ";
@@ -49,31 +51,95 @@ pub struct UnlistedTable {
     pub key_column: Option<String>,
 }
 
-/// Returns the reason of a row that waits for a topic, or for the address of one event type.
-#[must_use]
-pub fn reason(topic: &str, event_type: Option<&str>, cause: &str) -> String {
-    let event_type = event_type.map(|name| format!(" with the type {name:?}")).unwrap_or_default();
-    format!("{PREFIX}the topic {topic:?}{event_type}{SEPARATOR}{cause}")
+/// What a deferred row waits for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Deferred {
+    /// A topic, or the address of one event type.
+    Route {
+        /// Its name for people. Rows with the same name wait for the same thing.
+        route: String,
+        /// Why it is closed.
+        cause: Problem,
+    },
+    /// An instance whose file lists the row's table.
+    Unlisted {
+        /// The name for people, which is "the outbox" and the table.
+        route: String,
+    },
 }
 
-pub(crate) fn unlisted_reason(table: &TableName) -> String {
-    format!("{UNLISTED_PREFIX}{table}{SEPARATOR}the file of the active instance does not list it")
+impl Deferred {
+    /// Returns the wait for a topic, or for the address of one event type.
+    #[must_use]
+    pub fn for_topic(topic: &str, event_type: Option<&str>, cause: Problem) -> Self {
+        let event_type = event_type.map(|name| format!(" with the type {name:?}")).unwrap_or_default();
+        Self::Route { route: format!("the topic {topic:?}{event_type}"), cause: cause.of_topic(topic) }
+    }
+
+    pub(crate) fn unlisted(table: &TableName) -> Self {
+        Self::Unlisted { route: format!("the outbox {table}") }
+    }
+
+    /// Returns the name for people of what is closed.
+    #[must_use]
+    pub fn route(&self) -> &str {
+        match self {
+            Self::Route { route, .. } | Self::Unlisted { route } => route,
+        }
+    }
+
+    /// Returns it as a problem, whose stored line [`from_stored`](Self::from_stored) reads.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        let closed = Problem::new(codes::ROW_DEFERRED, format!("{} is closed", self.route())).about(self.route());
+        match self {
+            Self::Route { cause, .. } => closed.because(cause),
+            Self::Unlisted { .. } => closed.cause("the file of the active instance does not list it"),
+        }
+    }
+
+    /// Reads a stored reason. Returns `None` if its row is not deferred.
+    #[must_use]
+    pub fn from_stored(reason: &str) -> Option<Self> {
+        let text = reason.strip_prefix(PREFIX)?;
+        let (route, cause) = text.split_once(SEPARATOR).unwrap_or((text, ""));
+        if reason.starts_with(UNLISTED_PREFIX) {
+            return Some(Self::Unlisted { route: route.to_owned() });
+        }
+        let mut cause = Problem::from_stored(codes::DESTINATION_ROUTE_CLOSED, cause);
+        // A topic's name has no quote.
+        cause.topic = route.split('"').nth(1).map(Into::into);
+        Some(Self::Route { route: route.to_owned(), cause })
+    }
 }
 
-/// Returns whether this is the reason of a deferred row.
-#[must_use]
-pub fn is_deferred(reason: &str) -> bool {
-    reason.starts_with(PREFIX)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Returns whether this is the reason of an unlisted table's row.
-#[must_use]
-pub fn is_unlisted(reason: &str) -> bool {
-    reason.starts_with(UNLISTED_PREFIX)
-}
-
-/// Returns the route and the cause in the reason of a deferred row.
-#[must_use]
-pub fn split(reason: &str) -> Option<(&str, &str)> {
-    reason.strip_prefix(PREFIX)?.split_once(SEPARATOR)
+    #[test]
+    fn stored_reasons_keep_their_format() {
+        let missing = Problem::new(codes::TOPIC_MISSING, "no such topic").hint("create it");
+        let table = TableName { schema: "public".to_owned(), table: "next".to_owned() };
+        for (deferred, stored) in [
+            (
+                Deferred::for_topic("orders", None, missing.clone()),
+                "[row_deferred] the topic \"orders\" is closed: [topic_missing] no such topic; create it",
+            ),
+            (
+                Deferred::for_topic("orders", Some("Paid"), missing.without_hint()),
+                "[row_deferred] the topic \"orders\" with the type \"Paid\" is closed: [topic_missing] no such topic",
+            ),
+            (
+                Deferred::unlisted(&table),
+                "[row_deferred] the outbox public.next is closed: the file of the active instance does not list it",
+            ),
+        ] {
+            assert_eq!(deferred.problem().to_stored(), stored);
+            let read = Deferred::from_stored(stored).unwrap();
+            assert_eq!(read.problem().to_stored(), stored);
+            assert_eq!((read.route(), read.problem().topic), (deferred.route(), deferred.problem().topic));
+        }
+        assert_eq!(Deferred::from_stored("[topic_missing] the topic \"a\" is closed: b"), None);
+    }
 }

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use super::{Conclusion, DeadLetterId, deferral};
+use super::{Cause, Conclusion, DeadLetterId};
+use crate::dlq::deferral::Deferred;
 use crate::time::Moment;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -44,9 +45,9 @@ struct Route {
 }
 
 impl Probes {
-    /// Adds a dead letter, if its reason is a closed route.
-    pub fn add(&mut self, id: DeadLetterId, reason: &str) {
-        if let Some(route) = route_of(reason) {
+    /// Adds a dead letter, if it waits for a closed route.
+    pub fn add(&mut self, id: DeadLetterId, cause: &Cause) {
+        if let Some(route) = route_of(cause) {
             self.routes.entry(route.to_owned()).or_default().rows.insert(id);
         }
     }
@@ -77,8 +78,8 @@ impl Probes {
     }
 
     /// Notes that an operator has marked a dead letter, so that its outcome removes it.
-    pub fn marked(&mut self, id: DeadLetterId, reason: &str) {
-        self.active.extend(route_of(reason).map(|route| (id, route.to_owned())));
+    pub fn marked(&mut self, id: DeadLetterId, cause: &Cause) {
+        self.active.extend(route_of(cause).map(|route| (id, route.to_owned())));
     }
 
     /// Passes over a due row that must wait for an earlier row of its key.
@@ -103,10 +104,10 @@ impl Probes {
     pub fn concluded(&mut self, id: DeadLetterId, conclusion: &Conclusion) {
         let name = self.active.get(&id).map(String::as_str);
         match conclusion {
-            Conclusion::Returned(reason) if route_of(reason) == name => self.skip(id),
-            Conclusion::Returned(reason) => {
+            Conclusion::Returned(cause) if route_of(cause) == name => self.skip(id),
+            Conclusion::Returned(cause) => {
                 self.forget(id);
-                self.add(id, reason);
+                self.add(id, cause);
             }
             Conclusion::Sent => {
                 if let Some(route) = name.and_then(|name| self.routes.get_mut(name)) {
@@ -130,23 +131,29 @@ impl Route {
 }
 
 /// No probe can open an unlisted table.
-fn route_of(reason: &str) -> Option<&str> {
-    let (route, _) = deferral::split(reason).filter(|_| !deferral::is_unlisted(reason))?;
-    Some(route)
+fn route_of(cause: &Cause) -> Option<&str> {
+    let Cause::Deferred(deferred) = cause else { return None };
+    match &**deferred {
+        Deferred::Route { route, .. } => Some(route),
+        Deferred::Unlisted { .. } => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codes;
+    use crate::problem::Problem;
 
-    fn reason(id: DeadLetterId, routes: i64) -> String {
-        deferral::reason(&format!("topic{}", id.0 % routes), None, "missing")
+    fn cause(id: DeadLetterId, routes: i64) -> Cause {
+        let missing = Problem::new(codes::TOPIC_MISSING, "missing");
+        Cause::Deferred(Deferred::for_topic(&format!("topic{}", id.0 % routes), None, missing).into())
     }
 
     fn deferred(rows: i64, routes: i64) -> Probes {
         let mut probes = Probes::default();
         for id in (0..rows).map(DeadLetterId) {
-            probes.add(id, &reason(id, routes));
+            probes.add(id, &cause(id, routes));
         }
         probes
     }
@@ -163,7 +170,7 @@ mod tests {
             let due = probes.due(500, at(second));
             assert_eq!(due.len(), MAX_PROBES);
             for id in due {
-                probes.concluded(id, &Conclusion::Returned(reason(id, 100)));
+                probes.concluded(id, &Conclusion::Returned(cause(id, 100)));
                 tried.insert(id);
             }
             assert_eq!(probes.due(500, at(second)), []);
@@ -175,7 +182,7 @@ mod tests {
     fn rows_leave_oldest_first_once_a_probe_has_succeeded() {
         let mut probes = deferred(20, 1);
         for id in probes.due(500, at(0)) {
-            probes.concluded(id, &Conclusion::Returned(reason(id, 1)));
+            probes.concluded(id, &Conclusion::Returned(cause(id, 1)));
         }
         for id in probes.due(500, at(1)) {
             probes.concluded(id, &Conclusion::Sent);
@@ -196,7 +203,7 @@ mod tests {
         let mut failures = 0;
         for _ in 0..12 {
             for id in probes.due(500, at(0)) {
-                let outcome = if id.0 % 2 == 0 { Conclusion::Sent } else { Conclusion::Returned(reason(id, 2)) };
+                let outcome = if id.0 % 2 == 0 { Conclusion::Sent } else { Conclusion::Returned(cause(id, 2)) };
                 failures += usize::from(!outcome.is_final());
                 probes.concluded(id, &outcome);
             }

@@ -115,7 +115,7 @@ fn key_of<'a>(relation: &Relation<'_>, row: &Tuple<'a>) -> Option<Tuple<'a>> {
         return None;
     }
     let kept = |(column, cell): (_, &Cell<'a>)| if is_key(column) { *cell } else { Cell::Unchanged };
-    let cells = relation.columns.iter().zip(&row.cells).map(kept).collect::<smallvec::SmallVec<_>>();
+    let cells: smallvec::SmallVec<_, _> = relation.columns.iter().zip(&row.cells).map(kept).collect();
     let has_key = cells.iter().any(|cell| *cell != Cell::Unchanged);
     let is_searchable = |cell: &Cell<'_>| matches!(cell, Cell::Text(_) | Cell::Unchanged);
     // A key from `ensure_key` must be used even if it is NULL.

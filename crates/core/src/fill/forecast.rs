@@ -12,7 +12,7 @@ pub fn forecast(facts: &Facts, tables: &[TableFacts]) -> BTreeMap<Effect, BTreeS
     let possible: Vec<TableFacts> = tables.iter().flat_map(worst_gaps).collect();
     let mut risks: BTreeMap<Effect, BTreeSet<String>> = BTreeMap::new();
     for (concern, problem) in plan(facts, &possible).concerns {
-        risks.entry(concern.effect()).or_default().extend(problem.cause);
+        risks.entry(concern.effect()).or_default().extend(problem.cause.map(|cause| cause.to_string()));
     }
     risks.remove(&Effect::Note);
     risks

@@ -14,6 +14,7 @@ use super::{BUCKETS, Grant, Outcomes, Read, Request, Row, Rows, Settings, slow_k
 use crate::delivery::breaker::Breaker;
 use crate::diagnostics::failure::Failure;
 use crate::port::{Delivery, Refusal, Ticket, Window};
+use crate::problem::Problem;
 use crate::record::Record;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
@@ -190,8 +191,8 @@ impl Poller {
 
     /// Makes the rows of a topic fail without being sent, for the next two seconds. They may become dead only
     /// if `is_confirmed`.
-    pub fn close_topic(&mut self, topic: Arc<str>, reason: String, is_confirmed: bool, now: Moment) {
-        self.publisher.close(topic, reason, is_confirmed, now);
+    pub fn close_topic(&mut self, topic: Arc<str>, problem: Problem, is_confirmed: bool, now: Moment) {
+        self.publisher.close(topic, problem, is_confirmed, now);
     }
 
     /// Lets the rows of a closed topic be sent again.
@@ -536,6 +537,7 @@ fn bucket_share(limit: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codes;
     use crate::diagnostics::label::EventLabel;
     use crate::poll::Failed;
 
@@ -582,7 +584,8 @@ mod tests {
         assert!(admits(&mut poller));
 
         let label = EventLabel::default();
-        let dead = Failed { id: 1, attempts: 1, reason: String::new(), retry_after: None, label, version: None };
+        let problem = Problem::new(codes::ROW_UNPUBLISHABLE, "it is bad");
+        let dead = Failed { id: 1, attempts: 1, problem, retry_after: None, label, version: None };
         poller.counted(0, 0, &[Outcomes { failed: vec![dead], ..Outcomes::default() }]);
         assert!(!admits(&mut poller));
 

@@ -27,6 +27,7 @@ use crate::delivery::throttle::Throttle;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{OnBadRow, OnClosedRoute};
 use crate::port::{Delivery, Refusal, Ticket};
+use crate::problem::Problem;
 use crate::record::Record;
 use crate::router::own_headers::TYPE_HEADER;
 use crate::time::Moment;
@@ -48,7 +49,7 @@ const QUICK_RETRIES_FOR: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fatal {
     /// The row with this ID can never be published, and the policy is to stop.
-    Row(i64, String),
+    Row(i64, Problem),
     /// The sink has failed permanently.
     Sink(Failure),
 }
@@ -94,15 +95,15 @@ impl ClosedRoutes {
         }
     }
 
-    fn close(&mut self, route: Route, reason: String, is_confirmed: bool, now: Moment) {
+    fn close(&mut self, route: Route, problem: Problem, is_confirmed: bool, now: Moment) {
         self.0.retain(|_, topic| topic.until.is_none_or(|until| now.since(until) < FORGET_AFTER));
-        self.0.insert(route, ClosedTopic { reason, until: None, probe: None, is_confirmed });
+        self.0.insert(route, ClosedTopic { problem, until: None, probe: None, is_confirmed });
     }
 }
 
 #[derive(Debug)]
 struct ClosedTopic {
-    reason: String,
+    problem: Problem,
     /// The end of the period in which its rows fail. The period starts when publishing resumes.
     until: Option<Moment>,
     /// The record that is testing the topic.
@@ -252,7 +253,7 @@ impl Publisher {
             Some(Ok(_)) if self.settings.isolates_keys && row.attempts == 0 => None,
             Some(Ok(record)) => self.closed.of(record),
             Some(Err(error)) => {
-                self.reject(position, error.reason.clone());
+                self.reject(position, error.into());
                 return true;
             }
             None => None,
@@ -263,24 +264,24 @@ impl Publisher {
             return false;
         }
         let is_final = is_certain && is_last_attempt(row, &self.settings) && topic.is_confirmed;
-        let reason = topic.reason.clone();
-        self.fail(position, reason, is_final);
+        let problem = topic.problem.clone();
+        self.fail(position, problem, is_final);
         true
     }
 
     /// Handles a row that can never be published.
-    fn reject(&mut self, position @ (batch, index): Position, reason: String) {
+    fn reject(&mut self, position @ (batch, index): Position, problem: Problem) {
         if self.settings.on_bad_row == OnBadRow::Stop {
             let batch = &mut self.batches[batch];
-            self.fatal.get_or_insert(Fatal::Row(batch.entries[index].row.id, reason));
+            self.fatal.get_or_insert(Fatal::Row(batch.entries[index].row.id, problem));
             batch.is_abandoned = true;
         } else {
-            self.fail(position, reason, true);
+            self.fail(position, problem, true);
         }
     }
 
     /// Fails a row. After a final failure it is dead, unless its topic has reached the flood limit.
-    fn fail(&mut self, (batch, index): Position, mut reason: String, is_final: bool) {
+    fn fail(&mut self, (batch, index): Position, mut problem: Problem, is_final: bool) {
         let batch = &mut self.batches[batch];
         let entry = &batch.entries[index];
         let Row { id, attempts, version, .. } = entry.row;
@@ -288,29 +289,29 @@ impl Publisher {
         let topic = entry.record().map(|record| Arc::clone(&record.topic)).or_else(|| entry.row.route.clone());
         let is_dead = is_final && self.failures.admit_dead(topic.unwrap_or_default(), self.settings.flood_limit);
         if is_final && !is_dead {
-            reason += "; the row is retried, because its topic has reached dead_letter.flood_limit";
+            problem = problem.also("the row is retried, because its topic has reached dead_letter.flood_limit");
         }
         // No row uses up two attempts on one failure of its topic.
         let delay = self.failures.delay(&self.settings, attempts, self.seed ^ id.cast_unsigned()).max(CLOSED_FOR);
         let retry_after = if is_dead { None } else { Some(delay) };
         let blocks_key = retry_after.is_some() || self.settings.on_bad_row != OnBadRow::DeadLetter;
         let attempts = attempts.saturating_add(1);
-        batch.failed(index, Failed { id, attempts, reason, retry_after, label, version }, blocks_key);
+        batch.failed(index, Failed { id, attempts, problem, retry_after, label, version }, blocks_key);
     }
 
     fn refused(&mut self, position @ (batch, index): Position, failure: Failure, now: Moment) {
         match failure.class {
-            Class::Row if self.in_flight == 0 => self.reject(position, failure.reason),
+            Class::Row if self.in_flight == 0 => self.reject(position, failure.into()),
             // The failure of a record in flight may be the real cause.
             Class::Row => {
                 self.batches[batch].entries[index].part_size = 1;
                 self.group.1 = usize::MAX;
             }
             Class::Route if self.settings.isolates_keys => {
-                self.close_topic(position, failure.reason.clone(), now);
-                self.fail(position, failure.reason, false);
+                self.close_topic(position, Problem::from(&failure), now);
+                self.fail(position, failure.into(), false);
             }
-            Class::Route => self.close_topic(position, failure.reason, now),
+            Class::Route => self.close_topic(position, failure.into(), now),
             Class::Sink | Class::Withdrawn | Class::Configuration => {
                 self.sink_failed(failure);
                 self.require_reset(now);
@@ -345,9 +346,9 @@ impl Publisher {
                 self.require_reset(now);
                 self.is_explained |= matches!(failure.class, Class::Row | Class::Route);
                 match failure.class {
-                    Class::Row if self.group.0 == 1 => self.reject(position, failure.reason),
+                    Class::Row if self.group.0 == 1 => self.reject(position, failure.into()),
                     Class::Row => self.new_suspects.push(ticket),
-                    Class::Route => self.close_topic(position, failure.reason, now),
+                    Class::Route => self.close_topic(position, failure.into(), now),
                     Class::Sink | Class::Withdrawn | Class::Configuration => self.sink_failed(failure),
                 }
                 None
@@ -363,15 +364,15 @@ impl Publisher {
         let entry = &mut batch.entries[index];
         let has_attempt_limit = self.settings.max_attempts < u32::MAX;
         match failure.class {
-            Class::Row => self.reject(position, failure.reason),
+            Class::Row => self.reject(position, failure.into()),
             // The answer may concern only this key, so it must make no other row dead.
             Class::Route if has_attempt_limit || self.settings.on_closed_route == OnClosedRoute::DeadLetter => {
                 let is_final = is_last_attempt(&entry.row, &self.settings);
-                self.fail(position, failure.reason, is_final);
+                self.fail(position, failure.into(), is_final);
             }
             Class::Route => {
-                self.close_topic(position, failure.reason.clone(), now);
-                self.fail(position, failure.reason, false);
+                self.close_topic(position, Problem::from(&failure), now);
+                self.fail(position, failure.into(), false);
             }
             Class::Withdrawn => {
                 if let Some(record) = entry.record() {
@@ -385,7 +386,7 @@ impl Publisher {
                     if has_attempt_limit {
                         entry.row.attempts = entry.row.attempts.saturating_sub(1);
                     }
-                    self.fail(position, failure.reason.clone(), false);
+                    self.fail(position, Problem::from(&failure), false);
                 }
                 self.sink_failed(failure);
             }
@@ -404,13 +405,13 @@ impl Publisher {
         self.batches.iter().enumerate().find_map(|(at, batch)| Some((at, batch.index_of(ticket)?)))
     }
 
-    fn close_topic(&mut self, (batch, index): Position, reason: String, now: Moment) {
+    fn close_topic(&mut self, (batch, index): Position, problem: Problem, now: Moment) {
         let Some(record) = self.batches[batch].entries[index].record() else { return };
-        self.closed.close(Route::of(record), reason, true, now);
+        self.closed.close(Route::of(record), problem, true, now);
     }
 
-    pub(super) fn close(&mut self, name: Arc<str>, reason: String, is_confirmed: bool, now: Moment) {
-        self.closed.close(Route { topic: name, event_type: None }, reason, is_confirmed, now);
+    pub(super) fn close(&mut self, name: Arc<str>, problem: Problem, is_confirmed: bool, now: Moment) {
+        self.closed.close(Route { topic: name, event_type: None }, problem, is_confirmed, now);
     }
 
     pub(super) fn open(&mut self, name: &str) {

@@ -1,43 +1,20 @@
 //! A problem that a check or the running relay has found.
 
 use std::fmt;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::ops::{Deref, DerefMut};
 
 use super::Problem;
 use super::hint::Hint;
 use crate::codes::Code;
-use crate::diagnostics::finding::Severity;
+use crate::diagnostics::severity::Severity;
 
-/// One problem of one subject.
+/// A problem, and how serious it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// How serious it is.
     pub severity: Severity,
-    /// The stable code.
-    pub code: Code,
-    /// The affected object, as the configuration, the server or the broker names it. Empty for the relay as a whole.
-    pub subject: String,
-    /// What is wrong.
-    pub message: String,
-    /// Why, if another error says so. It may start with that error's code.
-    pub cause: Option<String>,
-    /// The next step. It may be empty.
-    pub hint: Hint,
-    /// The missing topic that it is about, or that causes it.
-    pub missing_topic: Option<TopicId>,
-}
-
-/// Links the findings about one topic. It is a hash, because many functions return a finding, which must stay small.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TopicId([u8; 6]);
-
-impl TopicId {
-    /// Returns the ID of the topic with this name.
-    #[must_use]
-    pub fn of(name: &str) -> Self {
-        let [id @ .., _, _] = BuildHasherDefault::<DefaultHasher>::default().hash_one(name).to_be_bytes();
-        Self(id)
-    }
+    /// What is wrong. Its subject is empty for the relay as a whole.
+    pub problem: Problem,
 }
 
 impl Finding {
@@ -46,51 +23,60 @@ impl Finding {
         severity: Severity,
         code: Code,
         subject: impl Into<String>,
-        message: impl Into<String>,
+        what: impl Into<String>,
         hint: impl Into<Hint>,
     ) -> Self {
-        Self {
-            severity,
-            code,
-            subject: subject.into(),
-            message: message.into(),
-            cause: None,
-            hint: hint.into(),
-            missing_topic: None,
-        }
+        Self::of(severity, subject, Problem::new(code, what).hint(hint))
     }
 
     /// Creates a finding that stops delivery or loses events.
-    pub fn error(code: Code, subject: impl Into<String>, message: impl Into<String>, hint: impl Into<Hint>) -> Self {
-        Self::new(Severity::Error, code, subject, message, hint)
+    pub fn error(code: Code, subject: impl Into<String>, what: impl Into<String>, hint: impl Into<Hint>) -> Self {
+        Self::new(Severity::Error, code, subject, what, hint)
     }
 
     /// Creates a finding about a risk, or about upkeep that fails.
-    pub fn warning(code: Code, subject: impl Into<String>, message: impl Into<String>, hint: impl Into<Hint>) -> Self {
-        Self::new(Severity::Warning, code, subject, message, hint)
+    pub fn warning(code: Code, subject: impl Into<String>, what: impl Into<String>, hint: impl Into<Hint>) -> Self {
+        Self::new(Severity::Warning, code, subject, what, hint)
     }
 
     /// Creates an informational finding.
-    pub fn note(code: Code, subject: impl Into<String>, message: impl Into<String>, hint: impl Into<Hint>) -> Self {
-        Self::new(Severity::Note, code, subject, message, hint)
+    pub fn note(code: Code, subject: impl Into<String>, what: impl Into<String>, hint: impl Into<Hint>) -> Self {
+        Self::new(Severity::Note, code, subject, what, hint)
     }
 
-    /// Gives a diagnostic a severity and a subject.
-    pub fn of(severity: Severity, subject: impl Into<String>, problem: Problem) -> Self {
-        let Problem { code, what, cause, hint } = problem;
-        Self { severity, code, subject: subject.into(), message: what, cause, hint, missing_topic: None }
+    /// Gives a problem a severity and a subject.
+    pub fn of(severity: Severity, subject: impl Into<String>, problem: impl Into<Problem>) -> Self {
+        Self { severity, problem: problem.into().about(subject) }
     }
 
-    /// Adds the cause.
+    /// Sets a cause that has no code.
     #[must_use]
-    pub fn cause(self, cause: impl Into<String>) -> Self {
-        Self { cause: Some(cause.into()), ..self }
+    pub fn cause(self, cause: impl fmt::Display) -> Self {
+        Self { problem: self.problem.cause(cause), ..self }
+    }
+
+    /// Sets another problem as the cause, as [`Problem::because`] does.
+    #[must_use]
+    pub fn because(self, cause: impl Into<Problem>) -> Self {
+        Self { problem: self.problem.because(cause), ..self }
+    }
+
+    /// Replaces the next step.
+    #[must_use]
+    pub fn hint(self, hint: impl Into<Hint>) -> Self {
+        Self { problem: self.problem.hint(hint), ..self }
     }
 
     /// Adds a further next step.
     #[must_use]
     pub fn also(self, hint: impl Into<Hint>) -> Self {
-        Self { hint: self.hint.also(hint), ..self }
+        Self { problem: self.problem.also(hint), ..self }
+    }
+
+    /// Says which topic it is about.
+    #[must_use]
+    pub fn of_topic(self, topic: &str) -> Self {
+        Self { problem: self.problem.of_topic(topic), ..self }
     }
 
     /// Returns whether it stops delivery or loses events.
@@ -98,46 +84,38 @@ impl Finding {
     pub fn is_error(&self) -> bool {
         self.severity == Severity::Error
     }
+}
 
-    /// Returns whether both are about the same problem. The numbers in a message can change while the problem stays.
-    #[must_use]
-    pub fn is_same_problem(&self, other: &Self) -> bool {
-        self.code == other.code && self.subject == other.subject
-    }
+impl Deref for Finding {
+    type Target = Problem;
 
-    /// Returns the subject and the message.
-    #[must_use]
-    pub fn summary(&self) -> String {
-        let names_subject = self.subject.is_empty() || self.message.starts_with(&format!("{} ", self.subject));
-        if names_subject { self.message.clone() } else { format!("{}: {}", self.subject, self.message) }
-    }
-
-    /// Returns the line that `Display` writes, with its commands still typed.
-    #[must_use]
-    pub fn to_line(&self) -> Hint {
-        Problem::from(self.clone()).to_line()
-    }
-
-    /// Returns the message and the cause.
-    #[must_use]
-    pub fn message_with_cause(&self) -> String {
-        match &self.cause {
-            Some(cause) => format!("{}: {cause}", self.message),
-            None => self.message.clone(),
-        }
+    fn deref(&self) -> &Problem {
+        &self.problem
     }
 }
 
-/// Writes one line without the severity, `[code] subject: message: cause; hint`.
+impl DerefMut for Finding {
+    fn deref_mut(&mut self) -> &mut Problem {
+        &mut self.problem
+    }
+}
+
+/// Writes the problem's line, without the severity.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Problem::from(self.clone()).fmt(f)
+        self.problem.fmt(f)
     }
 }
 
 impl From<Finding> for Problem {
     fn from(finding: Finding) -> Self {
-        Self { code: finding.code, what: finding.summary(), cause: finding.cause, hint: finding.hint }
+        finding.problem
+    }
+}
+
+impl From<&Finding> for Problem {
+    fn from(finding: &Finding) -> Self {
+        finding.problem.clone()
     }
 }
 

@@ -3,14 +3,12 @@
 //! `raise!` logs a finding, and adds it to those of the running relay. The status page, `walpost status`, the metric
 //! `walpost_findings` and its alerts all read that list. A command has no list, so there the finding is only logged.
 
-use std::cell::RefCell;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::finding::Finding;
-use super::hint::Hint;
 use crate::codes::Code;
-use crate::diagnostics::finding::Severity;
+use crate::diagnostics::severity::Severity;
 pub use crate::{log_finding, raise};
 
 /// How long a condition is shown after it was last raised.
@@ -62,34 +60,5 @@ pub fn show_setting(finding: Finding, lifetime: Lifetime) {
 pub fn clear(code: Code, subject: &str) {
     if let Some(findings) = FINDINGS.get() {
         findings.clear(code, subject);
-    }
-}
-
-thread_local! {
-    static LOGGED_HINT: RefCell<Option<Hint>> = const { RefCell::new(None) };
-}
-
-/// Exists while a finding is being logged. A log event has only text, so the log for people takes the hint from here.
-#[derive(Debug)]
-pub struct Logged(());
-
-impl Logged {
-    /// Makes the finding's hint available until the result is dropped.
-    #[must_use]
-    pub fn begin(finding: &Finding) -> Self {
-        LOGGED_HINT.set(Some(finding.hint.clone()));
-        Self(())
-    }
-
-    /// Returns the hint of the finding that this thread is logging, if there is one.
-    #[must_use]
-    pub fn hint() -> Option<Hint> {
-        LOGGED_HINT.with_borrow(Clone::clone)
-    }
-}
-
-impl Drop for Logged {
-    fn drop(&mut self) {
-        LOGGED_HINT.set(None);
     }
 }

@@ -1,4 +1,4 @@
-//! The macros that log a finding. They expand in the caller, so that its module is the target of the log event.
+//! The macros for problems. Those that log expand in the caller, so that its module is the target of the log event.
 
 /// Logs a finding at the level of its severity, with any further fields. The calling crate must depend on
 /// `tracing`.
@@ -9,19 +9,20 @@ macro_rules! log_finding {
             code = $finding.code.name(),
             subject = (!$finding.subject.is_empty()).then_some($finding.subject.as_str()),
             $($($fields)+,)?
-            reason = $finding.cause.as_deref(),
+            reason = $finding.cause.as_ref().map(ToString::to_string),
             remedy = (!$finding.hint.is_empty()).then(|| $finding.hint.to_string()),
             "{}",
-            $finding.message
+            $finding.what
         )
     };
     ($finding:expr $(, $($fields:tt)+)?) => {{
+        use $crate::diagnostics::severity::Severity;
         let finding: &$crate::problem::finding::Finding = $finding;
-        let _logged = $crate::problem::lasting::Logged::begin(finding);
+        let _logged = $crate::problem::logged::Logged::begin(finding);
         match finding.severity {
-            $crate::diagnostics::finding::Severity::Error => $crate::log_finding!(@at error, finding $(, $($fields)+)?),
-            $crate::diagnostics::finding::Severity::Warning => $crate::log_finding!(@at warn, finding $(, $($fields)+)?),
-            $crate::diagnostics::finding::Severity::Note => $crate::log_finding!(@at info, finding $(, $($fields)+)?),
+            Severity::Error => $crate::log_finding!(@at error, finding $(, $($fields)+)?),
+            Severity::Warning => $crate::log_finding!(@at warn, finding $(, $($fields)+)?),
+            Severity::Note => $crate::log_finding!(@at info, finding $(, $($fields)+)?),
         }
     }};
 }
@@ -34,4 +35,31 @@ macro_rules! raise {
         $crate::log_finding!(&finding $(, $($fields)+)?);
         $crate::problem::lasting::show(finding, $lifetime);
     }};
+}
+
+/// Makes an error of a type with the method `fn problem(&self) -> Problem`. It is displayed as that problem, and
+/// converts into it.
+#[macro_export]
+macro_rules! error_with_problem {
+    ($error:ty) => {
+        impl ::std::fmt::Display for $error {
+            fn fmt(&self, f: &mut ::std::fmt::Formatter<'_>) -> ::std::fmt::Result {
+                ::std::fmt::Display::fmt(&self.problem(), f)
+            }
+        }
+
+        impl ::std::error::Error for $error {}
+
+        impl From<&$error> for $crate::problem::Problem {
+            fn from(error: &$error) -> Self {
+                error.problem()
+            }
+        }
+
+        impl From<$error> for $crate::problem::Problem {
+            fn from(error: $error) -> Self {
+                error.problem()
+            }
+        }
+    };
 }

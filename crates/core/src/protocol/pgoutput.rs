@@ -116,7 +116,7 @@ pub struct Relation<'a> {
     /// The table's `relreplident`: `d`, `n`, `f` or `i`.
     pub replica_identity: u8,
     /// The published columns, in the order of a tuple's cells.
-    pub columns: SmallVec<[Column<'a>; 16]>,
+    pub columns: SmallVec<Column<'a>, 16>,
 }
 
 /// A column of a [`Relation`].
@@ -187,7 +187,7 @@ pub struct Truncate {
     /// Bit 0: CASCADE, bit 1: RESTART IDENTITY.
     pub options: u8,
     /// The tables' OIDs.
-    pub relations: SmallVec<[u32; 4]>,
+    pub relations: SmallVec<u32, 4>,
 }
 
 /// A logical decoding message (`M`).
@@ -215,7 +215,7 @@ impl LogicalMessage<'_> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tuple<'a> {
     /// One cell for each column.
-    pub cells: SmallVec<[Cell<'a>; 16]>,
+    pub cells: SmallVec<Cell<'a>, 16>,
 }
 
 /// One value of a [`Tuple`].

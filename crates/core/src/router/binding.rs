@@ -22,10 +22,13 @@ use super::shape::{ShapedBody, ShapedCell};
 use super::time_zone::TimeZone;
 use super::topic::{Routes, TopicCache, uses_schema};
 use super::transform::{AttributeColumns, Columns};
+use crate::codes;
 use crate::connect::column::{ColumnType, TextForm};
 use crate::connect::convert::Converter;
 use crate::connect::postgres_text::{Kind, oid};
 use crate::diagnostics::row_error::RowError;
+use crate::problem::Problem;
+use crate::problem::hint::Hint;
 use crate::protocol::pgoutput::{self, Relation};
 use crate::record::Header;
 use crate::table::TableName;
@@ -411,7 +414,10 @@ impl<'r, 'a> Finder<'r, 'a> {
         let routes = match uses_schema(mapping) {
             false => Arc::clone(routes),
             true => Arc::new(routes.for_schema(mapping, self.schema).map_err(|error| {
-                RowError::new(format!("[topic_name_invalid] {} has no valid topic: {}", self.table, error.reason))
+                RowError::new(
+                    Problem::new(codes::TOPIC_NAME_INVALID, format!("{} has no valid topic", self.table))
+                        .cause(error.reason),
+                )
             })?),
         };
         let name = &mapping.route_column;
@@ -461,10 +467,13 @@ impl<'r, 'a> Finder<'r, 'a> {
     fn unusable(&self, name: &str, role: Role, reason: &str) -> RowError {
         let option = self.key_of(role.option);
         let purpose = role.purpose;
-        RowError::new(format!(
-            "[column_type_unusable] cannot use column \"{name}\" of {} as {purpose} (option \"{option}\"): {reason}",
-            self.table
-        ))
+        RowError::new(
+            Problem::new(
+                codes::COLUMN_TYPE_UNUSABLE,
+                format!("cannot use column \"{name}\" of {} as {purpose} (option \"{option}\")", self.table),
+            )
+            .cause(reason),
+        )
     }
 
     fn missing(&self, name: &str, role: Role) -> RowError {
@@ -472,35 +481,33 @@ impl<'r, 'a> Finder<'r, 'a> {
         if self.relation.id != 0 && self.description.column(name).is_some() {
             return self.missing_from_row(name, role);
         }
-        let mut reason = format!(
-            "[column_missing] column \"{name}\" is missing from table {}: option \"{}\" needs it as {}",
-            self.table,
-            self.key_of(role.option),
-            role.purpose
-        );
+        let mut cause = format!("option \"{}\" needs it as {}", self.key_of(role.option), role.purpose);
         for (index, column) in self.relation.columns.iter().enumerate() {
             let separator = if index == 0 { ", but the published columns are" } else { "," };
             // Writing to a String cannot fail.
-            let _ = write!(reason, "{separator} \"{}\"", column.name);
+            let _ = write!(cause, "{separator} \"{}\"", column.name);
         }
-        RowError::new(reason)
+        let what = format!("column \"{name}\" is missing from table {}", self.table);
+        RowError::new(Problem::new(codes::COLUMN_MISSING, what).cause(cause))
     }
 
     /// Explains a column that the table has, and the stream did not send.
     fn missing_from_row(&self, name: &str, Role { option, purpose }: Role) -> RowError {
-        let mut reason = format!(
-            "[column_missing] column \"{name}\" of {} was added or renamed after this row was written, or was not \
-             published: option \"{}\" needs it as {purpose}. To send the row as it is now, run: walpost dlq \
-             replay --reason column_missing --changed",
-            self.table,
-            self.key_of(option)
+        let what = format!(
+            "column \"{name}\" of {} was added or renamed after this row was written, or was not published",
+            self.table
         );
+        let mut cause = format!("option \"{}\" needs it as {purpose}", self.key_of(option));
+        let mut hint = Hint::default();
         if option == PLACEMENT {
-            reason += ". To send such rows without the column, set \"table.field.additional.missing\" = \"ignore\"";
+            hint =
+                Hint::new("to send such rows without the column, set \"table.field.additional.missing\" = \"ignore\"");
         } else if [Role::KEY.option, Role::ROUTE.role.option].contains(&option) {
-            reason += ". Later events of its key do not wait for it";
+            cause += ". Later events of its key do not wait for it";
         }
-        RowError::new(reason)
+        let replay =
+            Hint::new("to send the row as it is now, run: ").walpost("dlq replay --reason column_missing --changed");
+        RowError::new(Problem::new(codes::COLUMN_MISSING, what).cause(cause).hint(hint.also(replay)))
     }
 
     fn additional(&self, mapping: &Mapping) -> Vec<Placed> {

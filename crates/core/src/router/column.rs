@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use crate::codes::{self, Code};
 use crate::connect::Value;
 use crate::connect::column::ColumnType;
 use crate::connect::convert::ConvertError;
 use crate::connect::postgres_text::{
     Kind, PointInTime, ValueError, parse_bool, parse_i32, parse_i64, parse_timestamp, parse_timestamptz,
 };
-use crate::diagnostics::code;
 use crate::diagnostics::row_error::RowError;
+use crate::problem::Problem;
 use crate::protocol::pgoutput::Cell;
 use crate::router::event::Event;
 use crate::router::time_zone::TimeZone;
@@ -34,11 +35,10 @@ impl Column {
         match event.cells.get(self.index) {
             Some(Cell::Text(text)) => Ok(Some(text)),
             Some(Cell::Null) => Ok(None),
-            Some(Cell::Unchanged) => {
-                Err(self.error("[value_missing] arrived as an unchanged TOASTed value, which an INSERT cannot contain"))
-            }
-            Some(Cell::Binary(_)) => Err(self.error("[value_missing] arrived in binary format instead of text")),
-            None => Err(self.error("[value_missing] is missing from the row")),
+            Some(Cell::Unchanged) => Err(self
+                .error(codes::VALUE_MISSING, "arrived as an unchanged TOASTed value, which an INSERT cannot contain")),
+            Some(Cell::Binary(_)) => Err(self.error(codes::VALUE_MISSING, "arrived in binary format instead of text")),
+            None => Err(self.error(codes::VALUE_MISSING, "is missing from the row")),
         }
     }
 
@@ -67,10 +67,10 @@ impl Column {
             None | Some(Some(NO_TIMESTAMP)) => Ok(None),
             Some(Some(millis)) if millis >= 0 => Ok(Some(millis)),
             Some(Some(_)) => {
-                Err(self.error("[record_timestamp_negative] is before 1970, so it cannot be a record timestamp"))
+                Err(self.error(codes::RECORD_TIMESTAMP_NEGATIVE, "is before 1970, so it cannot be a record timestamp"))
             }
             Some(None) => {
-                Err(self.error("[record_timestamp_infinite] is infinite, so it cannot be a record timestamp"))
+                Err(self.error(codes::RECORD_TIMESTAMP_INFINITE, "is infinite, so it cannot be a record timestamp"))
             }
         }
     }
@@ -79,7 +79,7 @@ impl Column {
     pub(super) fn partition(&self, event: &Event<'_>) -> Result<Option<i32>, RowError> {
         match self.integer(event)? {
             Some(number) if number < 0 => {
-                Err(self.error("[record_partition_negative] is negative, so it cannot be a partition number"))
+                Err(self.error(codes::RECORD_PARTITION_NEGATIVE, "is negative, so it cannot be a partition number"))
             }
             number => Ok(number),
         }
@@ -118,18 +118,26 @@ impl Column {
     }
 
     pub(super) fn conversion_error(&self, error: &ConvertError) -> RowError {
-        self.error(&format!("[value_unconvertible] cannot be converted: {error}"))
+        self.subject_of(Problem::new(codes::VALUE_UNCONVERTIBLE, "cannot be converted").cause(error))
     }
 
     fn parse_error(&self, error: &ValueError) -> RowError {
-        self.error(&format!("[value_unreadable] cannot be parsed: {error}"))
+        self.subject_of(Problem::new(codes::VALUE_UNREADABLE, "cannot be parsed").cause(error))
     }
 
-    /// Builds an error about this column. `problem` is a `[code]` followed by the text to put after the column's name.
-    pub(super) fn error(&self, problem: &str) -> RowError {
-        let (code, problem) = code::split(problem);
-        let code = code.unwrap_or("row_unpublishable");
-        RowError::new(format!("[{code}] column \"{}\" of {} {problem}", self.name, self.table))
+    /// Builds an error about this column. `predicate` is the text that follows the column's name.
+    #[cold]
+    pub(super) fn error(&self, code: Code, predicate: &str) -> RowError {
+        self.subject_of(Problem::new(code, predicate))
+    }
+
+    /// Puts the column's name in front of a problem whose statement has no subject yet.
+    #[cold]
+    pub(super) fn subject_of(&self, problem: Problem) -> RowError {
+        RowError::new(Problem {
+            what: format!("column \"{}\" of {} {}", self.name, self.table, problem.what),
+            ..problem
+        })
     }
 }
 

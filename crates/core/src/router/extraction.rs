@@ -7,6 +7,7 @@ use super::column::Column;
 use super::event::Event;
 use super::json_field::{Found, JsonField, Source};
 use super::{Router, present};
+use crate::codes;
 use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::protocol::pgoutput::Cell;
@@ -80,15 +81,17 @@ impl Router {
         // A missing payload would otherwise become a tombstone, which deletes its key from a compacted topic.
         let is_required = [&self.mapping.payload_column, &self.mapping.id_column].contains(&name);
         let is_key = *name == self.mapping.key_column;
-        let problem = match found {
+        let (code, problem) = match found {
             Ok(Found::Scalar(value)) => return Ok(Some(value)),
             Ok(Found::Container(value)) if self.reads_as_document(name) => return Ok(Some(value)),
-            Ok(Found::Blank | Found::Nothing) if is_required => "[json_field_missing] has no value",
-            Ok(Found::Blank) if is_key => "[json_field_invalid] is blank, so it has no value",
+            Ok(Found::Blank | Found::Nothing) if is_required => (codes::JSON_FIELD_MISSING, "has no value"),
+            Ok(Found::Blank) if is_key => (codes::JSON_FIELD_INVALID, "is blank, so it has no value"),
             Ok(Found::Blank | Found::Nothing | Found::Null) => return Ok(None),
-            Ok(Found::Container(_)) => "[json_field_invalid] has an object or an array instead of a single value",
-            Err(_) => "[json_field_invalid] is not valid JSON, so it has no value",
+            Ok(Found::Container(_)) => {
+                (codes::JSON_FIELD_INVALID, "has an object or an array instead of a single value")
+            }
+            Err(_) => (codes::JSON_FIELD_INVALID, "is not valid JSON, so it has no value"),
         };
-        Err(column.error(&format!("{problem} for the field \"{name}\"")))
+        Err(column.error(code, &format!("{problem} for the field \"{name}\"")))
     }
 }

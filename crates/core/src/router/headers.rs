@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::column::Column;
 use super::event::Event;
 use super::own_headers::UNIQUE_ID;
+use crate::codes;
 use crate::diagnostics::row_error::RowError;
 use crate::record::{Header, Headers};
 use crate::util::json_object::{MAX_MEMBERS, members};
@@ -29,7 +30,7 @@ pub(super) fn append(
         return Ok(());
     }
     let members = members(text).ok_or_else(|| {
-        column.error(&format!("[headers_invalid] is not a JSON object with at most {MAX_MEMBERS} members"))
+        column.error(codes::HEADERS_INVALID, &format!("is not a JSON object with at most {MAX_MEMBERS} members"))
     })?;
     for (name, value) in members {
         let is_own = name == "id" || name.starts_with(UNIQUE_ID);
@@ -38,7 +39,7 @@ pub(super) fn append(
         }
         // librdkafka's consumers would see the name truncated.
         if name.contains('\0') {
-            return Err(column.error("[headers_invalid] has a member whose name contains a zero byte"));
+            return Err(column.error(codes::HEADERS_INVALID, "has a member whose name contains a zero byte"));
         }
         let value = value.map(|value| match value {
             Cow::Borrowed(value) => event.bytes_of(value),

@@ -66,7 +66,9 @@ impl Router {
         }
     }
 
-    fn topic_of(&self, route: Option<&[u8]>) -> Option<Arc<str>> {
+    /// Returns the topic of a route, if it has one. A sample name stands in for `${schema}`.
+    #[must_use]
+    pub fn topic_of(&self, route: Option<&[u8]>) -> Option<Arc<str>> {
         self.routes.topic(route?, &mut TopicCache::default()).ok()
     }
 }

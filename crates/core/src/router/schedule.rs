@@ -33,6 +33,6 @@ impl Schedule {
         let failure = Problem::new(codes::ROW_SCHEDULED, format!("the row is scheduled for {due}"))
             .cause("only poll mode can wait for that time")
             .hint("replay the event then, or drop it");
-        Err(RowError::new(failure.to_string()))
+        Err(RowError::new(failure))
     }
 }

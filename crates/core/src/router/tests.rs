@@ -110,7 +110,7 @@ fn route_with(router: &Router, description: &Description, row: &[Field<'_>]) -> 
             Cell::Text(text)
         }
     };
-    let cells: SmallVec<[Cell<'_>; 16]> = row.iter().map(|field| cell(field.2)).collect();
+    let cells: SmallVec<Cell<'_>, 16> = row.iter().map(|field| cell(field.2)).collect();
     let mut binding = router.bind(&relation(row), description);
     let record = router.route(&mut binding, &event(&cells, &frame)).map_err(RouteError::into_rejection)?;
     Ok(record)
@@ -121,7 +121,7 @@ fn published(options: Pairs<'_>, changes: &[Field<'_>]) -> Record {
 }
 
 fn row_error(options: Pairs<'_>, changes: &[Field<'_>]) -> String {
-    route(options, &order_with(changes)).unwrap_err().reason
+    route(options, &order_with(changes)).unwrap_err().to_string()
 }
 
 fn headers(record: &Record) -> Vec<(&str, Option<&str>)> {

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::mapping::{DEFAULT_REGEX, Mapping};
+use crate::codes;
 use crate::connect::java_regex::{Pattern, RegexError, Replacement, StepLimit};
+use crate::problem::Problem;
 use crate::util::options::OptionError;
 use crate::util::quotable::is_quotable;
 use crate::util::topic_name;
@@ -53,9 +55,10 @@ impl Rename {
         Ok(Self { pattern, replacement })
     }
 
-    fn apply(&self, topic: String) -> Result<String, String> {
-        let failed =
-            |limit: StepLimit| format!("[route_regex_failed] has a topic that regex_router cannot match: {limit}");
+    fn apply(&self, topic: String) -> Result<String, Problem> {
+        let failed = |limit: StepLimit| {
+            Problem::new(codes::ROUTE_REGEX_FAILED, "has a topic that regex_router cannot match").cause(limit)
+        };
         if !self.pattern.matches(&topic).map_err(failed)? {
             return Ok(topic);
         }
@@ -98,7 +101,7 @@ impl Routes {
         let text = if uses_schema(mapping) { text.replace(SCHEMA, &literal) } else { text.clone() };
         let pattern = Pattern::new(&mapping.route_regex).map_err(|refusal| OptionError {
             option: "route.topic.regex".into(),
-            reason: invalid_option_message(&mapping.route_regex, &refusal),
+            reason: invalid_option_message(&mapping.route_regex, &refusal).into(),
         })?;
         let replacement = Replacement::new(&text, &pattern)
             .map_err(|refusal| invalid_option_message(&mapping.topic_replacement, &refusal));
@@ -143,12 +146,13 @@ impl Routes {
         ))
     }
 
-    fn mapped_name(&self, route: &str) -> Result<String, String> {
+    fn mapped_name(&self, route: &str) -> Result<String, Problem> {
         match self.listed.topics.get(route) {
             Some(topic) => Ok(topic.clone()),
             None if self.listed.rejects_unlisted => {
                 let value = if is_quotable(route) { format!("the value {route:?}") } else { "a value".to_owned() };
-                Err(format!("[route_unlisted] has {value}, which [outbox.topics] does not list; add it there"))
+                Err(Problem::new(codes::ROUTE_UNLISTED, format!("has {value}, which [outbox.topics] does not list"))
+                    .hint("add it there"))
             }
             None if self.listed.lowers_case => self.name(&route.to_ascii_lowercase()),
             None => self.name(route),
@@ -157,15 +161,18 @@ impl Routes {
 
     /// Computes the topic name as Kafka's `RegexRouter` does. If the whole value matches, the *first* match in it is
     /// replaced, and that match may be shorter than the value. A value that does not match is used unchanged.
-    fn name(&self, value: &str) -> Result<String, String> {
-        let unmatched =
-            |limit: StepLimit| format!("[route_regex_failed] cannot be matched against route.topic.regex: {limit}");
+    fn name(&self, value: &str) -> Result<String, Problem> {
+        let unmatched = |limit: StepLimit| {
+            Problem::new(codes::ROUTE_REGEX_FAILED, "cannot be matched against route.topic.regex").cause(limit)
+        };
         let replacement = || {
             let replacement = self.replacement.as_ref();
             replacement.map_err(|reason| {
-                format!(
-                    "[route_regex_failed] matches route.topic.regex, but route.topic.replacement is invalid: {reason}"
+                Problem::new(
+                    codes::ROUTE_REGEX_FAILED,
+                    "matches route.topic.regex, but route.topic.replacement is invalid",
                 )
+                .cause(reason)
             })
         };
         if self.is_default {
@@ -186,9 +193,9 @@ impl Routes {
     /// Returns the topic for a value, from the cache if possible.
     ///
     /// # Errors
-    /// Returns why the value has no valid topic, as a `[code]` and a phrase without a subject. `Column::error` inserts
-    /// the column's name as the subject.
-    pub(super) fn topic(&self, value: &[u8], cache: &mut TopicCache) -> Result<Arc<str>, String> {
+    /// Returns why the value has no valid topic, in a statement without a subject. `Column::subject_of` adds
+    /// the column's name.
+    pub(super) fn topic(&self, value: &[u8], cache: &mut TopicCache) -> Result<Arc<str>, Problem> {
         if let Some(only) = &self.only
             && value.is_ascii()
             && !value.iter().any(|byte| matches!(byte, b'\n' | b'\r'))
@@ -199,16 +206,19 @@ impl Routes {
             return Ok(Arc::clone(topic));
         }
         let text = std::str::from_utf8(value)
-            .map_err(|_| "[topic_name_invalid] is not valid UTF-8, so the row has no topic")?;
+            .map_err(|_| Problem::new(codes::TOPIC_NAME_INVALID, "is not valid UTF-8, so the row has no topic"))?;
         let topic = renamed(self.rename.as_deref(), self.mapped_name(text)?)?;
         match topic_name::broken_rule(&topic) {
             None => Ok(cache.insert(value, topic)),
-            Some(rule) => Err(format!("[topic_name_invalid] routes the row to {}: {rule}", invalid_topic(&topic))),
+            Some(rule) => {
+                Err(Problem::new(codes::TOPIC_NAME_INVALID, format!("routes the row to {}", invalid_topic(&topic)))
+                    .cause(rule))
+            }
         }
     }
 }
 
-fn renamed(rename: Option<&Rename>, topic: String) -> Result<String, String> {
+fn renamed(rename: Option<&Rename>, topic: String) -> Result<String, Problem> {
     match rename {
         Some(rename) => rename.apply(topic),
         None => Ok(topic),
@@ -304,7 +314,7 @@ mod tests {
         let routes = routes("Foo(.*)", "t.${routedByValue}");
         let topic = |value: &[u8]| routes.topic(value, &mut TopicCache::default());
         assert_eq!(topic(b"Order").as_deref(), Ok("Order"));
-        let error = topic(b"Foobar").unwrap_err();
+        let error = topic(b"Foobar").unwrap_err().to_string();
         assert!(error.contains("route.topic.replacement") && error.contains("routedByValue"), "{error}");
         assert!(routes.warning().is_some_and(|warning| warning.contains("routedByValue")));
         for regex in [super::DEFAULT_REGEX, "(.*)", "(?<name>.+)", "(?s).*"] {
@@ -330,7 +340,7 @@ mod tests {
     fn exceeding_regex_step_limit_fails_the_row() {
         let routes = routes(r"(?:(a|aa)+(?!b))+\1$", "x");
         let value = "a".repeat(200);
-        let error = routes.topic(format!("{value}c").as_bytes(), &mut TopicCache::default()).unwrap_err();
+        let error = routes.topic(format!("{value}c").as_bytes(), &mut TopicCache::default()).unwrap_err().to_string();
         assert!(error.contains("route.topic.regex") && error.contains("steps"), "{error}");
     }
 }

@@ -7,9 +7,11 @@ use super::binding::Binding;
 use super::column::Column;
 use super::event::Event;
 use super::{Router, body, present};
+use crate::codes;
 use crate::connect::postgres_text::{Kind, parse_bytea};
 use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
+use crate::problem::Problem;
 use crate::protocol::pgoutput::Cell;
 use crate::record::Record;
 use crate::time::Timestamp;
@@ -96,8 +98,10 @@ impl Router {
         binding: &mut Binding,
         event: &Event<'_>,
     ) -> Result<Record, RouteError> {
-        let columns =
-            binding.attributes.clone().ok_or_else(|| RowError::new("[unexpected] the row has another binding"))?;
+        let columns = binding
+            .attributes
+            .clone()
+            .ok_or_else(|| RowError::new(Problem::new(codes::UNEXPECTED, "the row has another binding")))?;
         let AttributeColumns { id, payload: column, event_type, version } = present(&*columns)?;
         let mut route = |event: &Event<'_>| Self::record::<RowError>(binding, event);
         let text = |column: &Option<Column>| column.as_ref().map_or(Ok(None), |column| column.text(event));

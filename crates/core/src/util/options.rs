@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 
+use crate::problem::Reason;
+
 /// The definition of one option that is parsed into `O`.
 #[derive(Debug)]
 pub struct KnownOption<O: 'static> {
@@ -27,12 +29,12 @@ pub struct OptionError {
     /// The option's name, as the user wrote it.
     pub option: Cow<'static, str>,
     /// What is wrong and what to write instead.
-    pub reason: String,
+    pub reason: Reason,
 }
 
 impl OptionError {
     /// Creates an error.
-    pub fn new(option: impl Into<Cow<'static, str>>, reason: impl Into<String>) -> Self {
+    pub fn new(option: impl Into<Cow<'static, str>>, reason: impl Into<Reason>) -> Self {
         Self { option: option.into(), reason: reason.into() }
     }
 }

@@ -1,15 +1,26 @@
 //! Decodes the text files that users supply.
 
+use crate::codes;
+use crate::problem::Problem;
+
 /// The bytes of a file are not text in a supported encoding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("[file_encoding] line {line} is not UTF-8 text; save the file as plain text in UTF-8")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotText {
     line: usize,
 }
 
+impl NotText {
+    fn problem(self) -> Problem {
+        Problem::new(codes::FILE_ENCODING, format!("line {} is not UTF-8 text", self.line))
+            .hint("save the file as plain text in UTF-8")
+    }
+}
+
+crate::error_with_problem!(NotText);
+
 impl From<NotText> for std::io::Error {
     fn from(error: NotText) -> Self {
-        Self::new(std::io::ErrorKind::InvalidData, error)
+        Self::new(std::io::ErrorKind::InvalidData, error.problem())
     }
 }
 

@@ -30,10 +30,12 @@ use names::Names;
 use shape::Shape;
 use unlisted::Unlisted;
 
+use crate::codes;
 use crate::connect::postgres_text::oid;
 use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{DeadLetter, RowLayout, WalRow};
+use crate::problem::Problem;
 use crate::protocol::pgoutput::{Column, Message, Relation, Type};
 use crate::record::Record;
 use crate::router::event::Event;
@@ -211,7 +213,10 @@ impl Catalog {
             outbox::of_table(&self.outboxes, &name)
         };
         let Some(outbox) = outbox::of_table(&self.outboxes, &dead_letter.table).or_else(by_name_in_wal) else {
-            let reason = format!("[outbox_not_configured] {} is no longer a configured outbox", dead_letter.table);
+            let reason = Problem::new(
+                codes::OUTBOX_NOT_CONFIGURED,
+                format!("{} is no longer a configured outbox", dead_letter.table),
+            );
             return dead_letter.record.clone().ok_or_else(|| RowError::new(reason).into());
         };
         // The stored record may be older than the transform's rules or the filters, and so contain what they keep out.
@@ -219,7 +224,7 @@ impl Catalog {
         let stored = if has_rules { None } else { dead_letter.record.as_ref() };
         let insert = Message::parse(&dead_letter.row.insert);
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
-            let reason = "[dlq_entry_damaged] cannot parse the row stored in the dead letter";
+            let reason = Problem::new(codes::DLQ_ENTRY_DAMAGED, "cannot parse the row stored in the dead letter");
             return stored.cloned().ok_or_else(|| RowError::new(reason).into());
         };
         if outbox.input() == Input::Messages {

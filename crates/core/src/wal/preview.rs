@@ -66,7 +66,7 @@ impl Preview {
                     Some(Lookup::Outbox { outbox, binding, .. }) => Some(outbox.router.route(binding, &event)),
                     _ => None,
                 };
-                return Ok(self.count(routed.map(|routed| routed)));
+                return Ok(self.count(routed));
             }
             Message::Logical(message) if message.is_transactional() => {
                 if let Some(outbox) = self.catalog.message_outbox(message.prefix) {

@@ -24,8 +24,8 @@
 //! | checkpointed | the last watermark that is durable in the checkpoint store |
 //! | confirmed | the last position reported to the server, which may discard the WAL before it |
 //!
-//! In *exactly-once mode* ([`Settings::transactions`]), the sink commits records, dead letters and the checkpoint in one
-//! Kafka transaction. A *source transaction* is a PostgreSQL transaction.
+//! In *exactly-once mode* ([`Settings::transactions`]), the sink commits records, dead letters and the checkpoint in
+//! one Kafka transaction. A *source transaction* is a PostgreSQL transaction.
 //!
 //! # Invariants
 //!
@@ -92,6 +92,7 @@ pub use crate::delivery::transaction::TransactionLimits;
 use crate::diagnostics::failure::Failure;
 use crate::dlq::{DeadLetterId, Inventory, Marked};
 use crate::port::{Delivery, Refusal, Ticket, Window};
+use crate::problem::Problem;
 use crate::protocol::frame::Frame;
 use crate::protocol::lsn::Lsn;
 use crate::router::outbox::Outboxes;
@@ -299,7 +300,7 @@ impl Session {
             let decoder = &mut self.decoder;
             let pending = self.dispatcher.route_replays(relation, |entry| decoder.reroute(entry, description));
             self.replay_wait =
-                pending.map(|reason| Wait::for_replays(&reason, self.replay_wait.as_ref(), self.polled_at));
+                pending.map(|problem| Wait::for_replays(&problem, self.replay_wait.as_ref(), self.polled_at));
             return;
         }
         self.decoder.described(relation, description);
@@ -343,8 +344,8 @@ impl Session {
     }
 
     /// Reports that the DLQ store failed. The session repeats all unanswered DLQ actions after a backoff.
-    pub fn dlq_failed(&mut self, reason: &str, now: Moment) {
-        self.dispatcher.dlq.store_failed(reason, now);
+    pub fn dlq_failed(&mut self, cause: Problem, now: Moment) {
+        self.dispatcher.dlq.store_failed(cause, now);
     }
 
     /// Returns whether exactly-once mode is on. [`Action::DeadLetter`] and [`Action::Conclude`] then go to the sink.
@@ -413,7 +414,8 @@ impl Session {
         self.stop_publishing();
     }
 
-    /// Reports that the stream has ended at a point that no other instance can pass. The pending rows are still settled.
+    /// Reports that the stream has ended at a point that no other instance can pass. The pending rows are still
+    /// settled.
     pub fn source_lost(&mut self, now: Moment) {
         self.loss.get_or_insert(Loss::Source);
         self.end(Cause::SourceLost, now);

@@ -3,8 +3,11 @@
 use jsonschema::{Registry, Uri};
 use serde_json::Value;
 
-use super::compatibility::breaking_changes;
-use super::{Contracts, FileProblem, Files, SAMPLES, Schema, name_of_schema, typos};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+
+use super::compatibility::{Change, breaking_changes};
+use super::{Contracts, FileProblem, Files, SAMPLES, Schema, invalid_schema, name_of_schema, typos};
 use crate::json_schema::Node;
 
 /// The keyword with which a schema declares that it breaks the previous version on purpose.
@@ -16,21 +19,25 @@ impl Contracts {
     pub fn check(&self, files: &Files) -> Vec<FileProblem> {
         let mut problems = Vec::new();
         for (file, document) in self.documents.iter() {
-            let mut messages = Vec::new();
-            typos::find(document, &mut messages);
-            problems.extend(messages.into_iter().map(|message| FileProblem::new(file, message)));
+            let mut typos = Vec::new();
+            typos::find(document, &mut typos);
+            problems.extend(typos.into_iter().map(|typo| FileProblem::new(file, typo)));
         }
-        let unused = "[contract_unused] no event uses this file; name a schema after its event type and version, as in \
-                      OrderCreated.v1.json";
-        problems.extend(self.unreferenced_files().into_iter().map(|file| FileProblem::new(file, unused.to_owned())));
+        for file in self.unreferenced_files() {
+            let unused = Problem::new(codes::CONTRACT_UNUSED, "no event uses this file")
+                .hint("name a schema after its event type and version, as in OrderCreated.v1.json");
+            problems.push(FileProblem::new(file, unused));
+        }
         for (file, payload) in files.iter().filter(|(file, _)| file.starts_with(SAMPLES)) {
             let result = match self.schema_of_sample(&file[SAMPLES.len()..]) {
-                Some(schema) => self.validate(schema, payload, false).map_err(|error| error.reason),
-                None => Err("[contract_missing] the sample matches no schema; name it after one, as in \
-                             samples/OrderCreated.v1.json or samples/OrderCreated.v1.large.json"
-                    .to_owned()),
+                Some(schema) => self.validate(schema, payload, false).map_err(Problem::from),
+                None => Err(Problem::new(codes::CONTRACT_MISSING, "the sample matches no schema").hint(
+                    "name it after one, as in samples/OrderCreated.v1.json or samples/OrderCreated.v1.large.json",
+                )),
             };
-            problems.extend(result.err().map(|message| FileProblem::new(file, message)));
+            if let Err(problem) = result {
+                problems.push(FileProblem::new(file, problem));
+            }
         }
         for versions in self.schemas.values() {
             for (old, new) in versions.values().zip(versions.values().skip(1)) {
@@ -51,9 +58,9 @@ impl Contracts {
                 match self.schema(event_type, *version) {
                     Some(new) => problems.extend(compare(old, new, "the released copy", "add a new version")),
                     None => {
-                        let message = "[contract_removed] the schema was deleted, but events may still have this \
-                                       version; restore it";
-                        problems.push(FileProblem::new(&old.file, message.to_owned()));
+                        let what = "the schema was deleted, but events may still have this version";
+                        let problem = Problem::new(codes::CONTRACT_REMOVED, what).hint("restore it");
+                        problems.push(FileProblem::new(&old.file, problem));
                     }
                 }
             }
@@ -88,20 +95,24 @@ fn compare(old: &Schema, new: &Schema, baseline: &str, remedy: &str) -> Vec<File
     if old.compiled.is_same_as(&new.compiled) {
         return Vec::new();
     }
-    let messages = match (old.compiled.index(), new.compiled.index()) {
+    let problems = match (old.compiled.index(), new.compiled.index()) {
         (Ok(old_index), Ok(new_index)) => match breaking_changes(root(old, &old_index), root(new, &new_index)) {
             Some(changes) => {
-                let describe = |change| format!("{change}, compared with {baseline}; undo that, or {remedy}");
-                changes.iter().map(describe).collect()
+                let describe = |change: Change| {
+                    Problem::new(change.code, format!("{}, compared with {baseline}", change.what))
+                        .hint(format!("undo that, or {remedy}"))
+                };
+                changes.into_iter().map(describe).collect()
             }
-            None => vec![format!(
-                "[contract_too_complex] the schema combines too many alternatives to be compared with {baseline}; \
-                 simplify it, or review the change yourself and {remedy}"
-            )],
+            None => {
+                let what = format!("the schema combines too many alternatives to be compared with {baseline}");
+                let hint = format!("simplify it, or review the change yourself and {remedy}");
+                vec![Problem::new(codes::CONTRACT_TOO_COMPLEX, what).hint(hint)]
+            }
         },
-        (Err(error), _) | (_, Err(error)) => vec![format!("[contract_invalid] invalid schema: {error}")],
+        (Err(error), _) | (_, Err(error)) => vec![invalid_schema(error)],
     };
-    messages.into_iter().map(|message| FileProblem::new(&new.file, message)).collect()
+    problems.into_iter().map(|problem| FileProblem::new(&new.file, problem)).collect()
 }
 
 pub(super) fn root<'a>(schema: &'a Schema, (registry, base): &'a (Registry<'a>, Uri<String>)) -> Node<'a> {

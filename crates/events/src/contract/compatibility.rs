@@ -6,14 +6,22 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::Value;
+use walpost_core::codes::{self, Code};
 
 use super::budget::Budget;
 use super::shape::{Shape, Step, addresses};
 use crate::json_schema::Node;
 
-/// Returns a message for each breaking change. A definition that is used in several places is reported once, at its
+/// A change that would break a consumer.
+pub(super) struct Change {
+    pub(super) code: Code,
+    /// The value's path, and what has happened to it.
+    pub(super) what: String,
+}
+
+/// Returns each breaking change. A definition that is used in several places is reported once, at its
 /// shortest path. Returns `None` if the comparison would take too long.
-pub(super) fn breaking_changes<'a>(old: Node<'a>, new: Node<'a>) -> Option<Vec<String>> {
+pub(super) fn breaking_changes<'a>(old: Node<'a>, new: Node<'a>) -> Option<Vec<Change>> {
     let budget = &Budget::default();
     let mut comparison = Comparison::default();
     comparison.queue.push_back(("$".to_owned(), vec![old], vec![new]));
@@ -35,7 +43,7 @@ pub(super) fn breaking_changes<'a>(old: Node<'a>, new: Node<'a>) -> Option<Vec<S
 struct Comparison<'a> {
     /// The path of each value that is still to be compared, and its old and new subschemas.
     queue: VecDeque<(String, Vec<Node<'a>>, Vec<Node<'a>>)>,
-    changes: Vec<String>,
+    changes: Vec<Change>,
     reported: BTreeSet<String>,
 }
 
@@ -43,9 +51,9 @@ struct Comparison<'a> {
 type Tagged<'s, 'a> = (&'s Shape<'a>, BTreeMap<&'a str, &'a Value>);
 
 impl<'a> Comparison<'a> {
-    fn report(&mut self, change: String) {
-        if self.reported.insert(change.clone()) {
-            self.changes.push(change);
+    fn report(&mut self, code: Code, what: String) {
+        if self.reported.insert(what.clone()) {
+            self.changes.push(Change { code, what });
         }
     }
 
@@ -58,7 +66,7 @@ impl<'a> Comparison<'a> {
         if !old_types.as_ref().is_none_or(is_kept) {
             let [from, to] = [old_types, new_types]
                 .map(|types| types.map_or("any type".to_owned(), |types| Vec::from_iter(types).join(" or ")));
-            self.report(format!("[contract_field_retyped] {path} changed from {from} to {to}"));
+            self.report(codes::CONTRACT_FIELD_RETYPED, format!("{path} changed from {from} to {to}"));
         }
         let has_choice = old.len() > 1 || new.len() > 1;
         let [old, new] = [old, new].map(|shapes| {
@@ -72,9 +80,10 @@ impl<'a> Comparison<'a> {
             match (closest(alternative, &new, budget), tags.first_key_value()) {
                 (Some(changed), _) => self.compare_parts(path, shape, changed),
                 (None, Some((name, value))) => {
-                    self.report(format!(
-                        "[contract_field_removed] {path} lost its alternative whose {name} is {value}"
-                    ));
+                    self.report(
+                        codes::CONTRACT_FIELD_REMOVED,
+                        format!("{path} lost its alternative whose {name} is {value}"),
+                    );
                 }
                 (None, None) => {}
             }
@@ -89,7 +98,10 @@ impl<'a> Comparison<'a> {
 
     fn compare_parts(&mut self, path: &str, old: &Shape<'a>, new: &Shape<'a>) {
         for name in new.required.difference(&old.required) {
-            self.report(format!("[contract_field_required] {path}.{name} is now required, and older events lack it"));
+            self.report(
+                codes::CONTRACT_FIELD_REQUIRED,
+                format!("{path}.{name} is now required, and older events lack it"),
+            );
         }
         for (step, nodes) in &old.parts {
             let path = match step {
@@ -100,11 +112,11 @@ impl<'a> Comparison<'a> {
             };
             let changed = new.parts.get(step);
             if changed.is_none() && matches!(step, Step::Field(_) | Step::Element(_)) {
-                self.report(format!("[contract_field_removed] {path} was removed"));
+                self.report(codes::CONTRACT_FIELD_REMOVED, format!("{path} was removed"));
                 continue;
             }
             if matches!(step, Step::Field(name) if old.required.contains(name) && !new.required.contains(name)) {
-                self.report(format!("[contract_field_optional] {path} is no longer required"));
+                self.report(codes::CONTRACT_FIELD_OPTIONAL, format!("{path} is no longer required"));
             }
             self.queue.push_back((path, nodes.clone(), changed.cloned().unwrap_or_default()));
         }

@@ -8,14 +8,10 @@ fn files(documents: &[(&str, Value)]) -> Files {
 
 fn violation(schema: Value, payload: &Value, is_private: bool) -> String {
     let validation = Validation::new(Contracts::compile(&files(&[("A.v1.json", schema)])).unwrap());
-    let reason = validation.apply((Some(b"A"), None), payload.to_string().as_bytes(), is_private).unwrap_err().reason;
-    reason
-        .strip_prefix("[contract_violated] the payload violates A.v1.json: ")
-        .unwrap()
-        .split(';')
-        .next()
-        .unwrap()
-        .to_owned()
+    let error = validation.apply((Some(b"A"), None), payload.to_string().as_bytes(), is_private).unwrap_err();
+    assert_eq!(error.problem.code, codes::CONTRACT_VIOLATED);
+    assert_eq!(error.problem.what, "the payload violates A.v1.json");
+    error.problem.cause.as_ref().unwrap().to_string()
 }
 
 #[test]
@@ -50,16 +46,16 @@ fn type_and_version_select_the_schema() {
     let mut validation = Validation::new(Contracts::compile(&schemas).unwrap());
     let code = |validation: &Validation, name: Option<&str>, version: Option<&str>| {
         let result = validation.apply((name.map(str::as_bytes), version.map(str::as_bytes)), b"12", false);
-        result.err().map(|error| error.reason.split(' ').next().unwrap().to_owned())
+        result.err().map(|error| error.problem.code)
     };
     assert_eq!([code(&validation, Some("a.B"), Some("12")), code(&validation, Some("a.B"), Some("v12"))], [None, None]);
     let unknown = [(None, None), (Some("a.b"), None), (Some("a.B"), Some("2")), (Some("a.B"), Some("x"))];
     for (name, version) in unknown {
-        assert_eq!(code(&validation, name, version).as_deref(), Some("[contract_missing]"));
+        assert_eq!(code(&validation, name, version), Some(codes::CONTRACT_MISSING));
     }
     validation.allows_missing_schema = true;
     assert!(unknown.into_iter().all(|(name, version)| code(&validation, name, version).is_none()));
-    assert_eq!(code(&validation, Some("a.B"), None).as_deref(), Some("[contract_violated]"));
+    assert_eq!(code(&validation, Some("a.B"), None), Some(codes::CONTRACT_VIOLATED));
 }
 
 #[test]
@@ -85,14 +81,14 @@ fn references_resolve_by_path_or_id_within_the_directory_only() {
     let manifest = concat!("file://", env!("CARGO_MANIFEST_DIR"), "/../../examples/contracts/common/money.json");
     for target in ["../lib/int.json", "/lib/int.json", "lib/missing.json", manifest, "http://schemas.invalid/a.json"] {
         let problems = compile(json!({"$ref": target})).unwrap_err();
-        assert!(problems[0].message.starts_with("[contract_invalid]"), "{target}");
+        assert_eq!(problems[0].problem.code, codes::CONTRACT_INVALID, "{target}");
     }
 }
 
 fn changes(old: Value, new: Value) -> Vec<String> {
     let files = files(&[("A.v1.json", old), ("A.v3.json", new), ("lib/id.json", json!({"type": "integer"}))]);
     let problems = Contracts::compile(&files).unwrap().check(&files);
-    problems.iter().map(|problem| problem.message.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect()
+    problems.iter().map(|found| found.problem.to_string().split(' ').take(2).collect::<Vec<_>>().join(" ")).collect()
 }
 
 #[test]
@@ -128,7 +124,7 @@ fn a_schema_that_refers_only_to_itself_terminates() {
     for schema in [json!({"$ref": "#"}), json!({"allOf": [{"$ref": "A.v1.json"}]}), json!({"not": {"$ref": "#"}})] {
         let files = files(&[("A.v1.json", schema.clone()), ("A.v2.json", schema), ("samples/A.v1.json", json!(1))]);
         let problems = Contracts::compile(&files).map_or_else(|problems| problems, |contracts| contracts.check(&files));
-        assert!(problems.iter().all(|problem| problem.message.starts_with("[contract_")), "{problems:?}");
+        assert!(problems.iter().all(|found| found.problem.code.name().starts_with("contract_")), "{problems:?}");
     }
 }
 
@@ -176,7 +172,7 @@ fn typos_are_reported_but_extensions_and_field_names_are_not() {
     let check = |schema: Value| {
         let files = files(&[("A.v1.json", json!({"properties": {"typ": {"items": schema}}}))]);
         let problems = Contracts::compile(&files).unwrap().check(&files);
-        Vec::from_iter(problems.iter().map(|problem| problem.message.split('"').nth(3).unwrap().to_owned()))
+        Vec::from_iter(problems.iter().map(|found| found.problem.to_string().split('"').nth(3).unwrap().to_owned()))
     };
     assert_eq!(check(json!({"requierd": ["a"], "format": "emial"})), ["required", "email"]);
     assert_eq!(check(json!({"format": "int64", "example": {"typ": 1}, "id": "a", "note": 1, "minItems": 1})), [""; 0]);
@@ -215,8 +211,8 @@ fn references_that_expand_without_measure_are_refused() {
         chain(12, |_| json!({"anyOf": Vec::from_iter((0..12).map(reference))})),
     ] {
         let problems = Contracts::compile(&files(&[("A.v1.json", schema)])).unwrap_err();
-        assert!(problems[0].message.starts_with("[contract_invalid]"), "{problems:?}");
-        assert!(problems[0].message.contains("references"), "{problems:?}");
+        assert_eq!(problems[0].problem.code, codes::CONTRACT_INVALID, "{problems:?}");
+        assert!(problems[0].problem.to_string().contains("references"), "{problems:?}");
     }
     // Each subtype extends the base, which lists them all.
     let subtypes = Vec::from_iter((1..200).map(reference));
@@ -237,5 +233,5 @@ fn a_comparison_that_would_take_too_long_says_so() {
     };
     assert_eq!(problems(old.clone()), []);
     let [problem] = &problems(new)[..] else { panic!("expected one problem") };
-    assert!(problem.message.starts_with("[contract_too_complex]"), "{problem:?}");
+    assert_eq!(problem.problem.code, codes::CONTRACT_TOO_COMPLEX, "{problem:?}");
 }

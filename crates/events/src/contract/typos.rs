@@ -2,6 +2,8 @@
 
 use jsonschema::Draft;
 use serde_json::Value;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 
 /// The keywords whose value maps names to subschemas.
 const MAPS: [&str; 5] = ["properties", "patternProperties", "$defs", "definitions", "dependentSchemas"];
@@ -15,12 +17,13 @@ const RULES: &str = "$ref type enum const required dependentRequired format patt
                      maximum exclusiveMinimum exclusiveMaximum multipleOf minItems maxItems uniqueItems minContains \
                      maxContains minProperties maxProperties";
 
-/// Adds a message for each name that is one edit away from a known one. Other unknown names may be extensions.
-pub(super) fn find(schema: &Value, messages: &mut Vec<String>) {
+/// Adds a problem for each name that is one edit away from a known one. Other unknown names may be extensions.
+pub(super) fn find(schema: &Value, problems: &mut Vec<Problem>) {
     let mut check = |noun: &str, name: &str, known: &[&str]| {
         let nearest = known.iter().find(|known| strsim::osa_distance(name, known) == 1 && known.len() > 3);
         if let Some(nearest) = nearest.filter(|_| !known.contains(&name)) {
-            messages.push(format!("[contract_invalid] the {noun} {name:?} has no effect; did you mean {nearest:?}?"));
+            let typo = Problem::new(codes::CONTRACT_INVALID, format!("the {noun} {name:?} has no effect"));
+            problems.push(typo.hint(format!("did you mean {nearest:?}?")));
         }
     };
     let keywords: Vec<&str> = APPLICATORS.split(' ').chain(RULES.split(' ')).chain(MAPS).collect();
@@ -32,11 +35,11 @@ pub(super) fn find(schema: &Value, messages: &mut Vec<String>) {
     for (keyword, value) in members() {
         match value {
             Value::Object(map) if MAPS.contains(&keyword.as_str()) => {
-                map.values().for_each(|inner| find(inner, messages));
+                map.values().for_each(|inner| find(inner, problems));
             }
             _ if APPLICATORS.split(' ').all(|applicator| applicator != keyword) => {}
-            Value::Array(list) => list.iter().for_each(|inner| find(inner, messages)),
-            inner => find(inner, messages),
+            Value::Array(list) => list.iter().for_each(|inner| find(inner, problems)),
+            inner => find(inner, problems),
         }
     }
 }

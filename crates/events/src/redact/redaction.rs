@@ -8,7 +8,9 @@ use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 use serde_json::value::RawValue;
+use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::problem::Problem;
 use walpost_core::record::{Header, Headers};
 
 use super::cipher::{Cipher, KEY_ID_HEADER, SALT_HEADER};
@@ -316,10 +318,9 @@ impl<'a> Redaction<'a> {
         self.replace(action, value.as_bytes(), output)?;
         output.push('"');
         self.room = self.room.checked_sub(output.len() - start).ok_or_else(|| {
-            RowError::new(
-                "[payload_too_large] the rules match so many values that their replacements are too large; let a rule \
-                 match the whole array or object instead",
-            )
+            let what = "the rules match so many values that their replacements are too large";
+            let hint = "let a rule match the whole array or object instead";
+            RowError::new(Problem::new(codes::PAYLOAD_TOO_LARGE, what).hint(hint))
         })?;
         Ok(())
     }
@@ -359,6 +360,7 @@ fn close(output: &mut String, bracket: char) {
     output.push(bracket);
 }
 
-fn failed(problem: &str) -> RowError {
-    RowError::new(format!("[redaction_failed] cannot redact the payload: {problem}; correct the row or the rule"))
+fn failed(cause: &str) -> RowError {
+    let problem = Problem::new(codes::REDACTION_FAILED, "cannot redact the payload").cause(cause);
+    RowError::new(problem.hint("correct the row or the rule"))
 }

@@ -22,7 +22,7 @@ fn redact(rules: &[(&str, Action)], payload: &str) -> Result<String, String> {
         .start(&Spellings::default())
         .payload(payload.as_bytes())
         .map(Option::unwrap)
-        .map_err(|error| error.reason)
+        .map_err(|error| error.to_string())
 }
 
 fn decrypt(value: &str) -> String {

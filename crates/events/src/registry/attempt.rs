@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use walpost_core::diagnostics::code;
+use walpost_core::codes;
 use walpost_core::diagnostics::route_error::RouteError;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 use walpost_core::router::transform::Attributes;
 
@@ -147,10 +148,10 @@ impl<S: Schemas> Attempt<'_, S> {
         let event_type = self.event.event_type.filter(|name| (1..=MAX_TYPE_BYTES).contains(&name.len()));
         match event_type.and_then(|name| std::str::from_utf8(name).ok()) {
             Some(event_type) => Ok(template.replace(TYPE, event_type)),
-            None if self.encoding.requires_type() => Err(RowError::new(format!(
-                "[event_attribute_missing] the event's type names its subject, so it must have 1 to {MAX_TYPE_BYTES} \
-                 bytes; correct the row"
-            ))),
+            None if self.encoding.requires_type() => {
+                let what = format!("the event's type names its subject, so it must have 1 to {MAX_TYPE_BYTES} bytes");
+                Err(RowError::new(Problem::new(codes::EVENT_ATTRIBUTE_MISSING, what).hint("correct the row")))
+            }
             None if template.contains(TYPE) => Ok(String::new()),
             None => Ok(template.clone()),
         }
@@ -165,8 +166,9 @@ impl<S: Schemas> Attempt<'_, S> {
     ) -> Result<Encoded, RowError> {
         let Some(payload) = unencoded_value(&record) else { return Ok(Encoded::plain(record)) };
         let (value, guess) = encoder.encode_and_guess(payload, name).map_err(|error| {
-            let context = format!("cannot encode the payload with schema ID {} of subject {subject:?}", encoder.id);
-            RowError::new(code::in_context(&context, &error.reason))
+            let problem = Problem::from(error);
+            let what = format!("cannot encode the payload with schema ID {} of subject {subject:?}", encoder.id);
+            RowError::new(Problem::new(problem.code, what).cause(problem.message_with_cause()).hint(problem.hint))
         })?;
         if let Some(chosen) = guess {
             self.encoding.schemas.guessed(subject, name, &chosen);

@@ -4,14 +4,13 @@ mod references;
 use apache_avro::Schema;
 use apache_avro::reader::datum::GenericDatumReader;
 use serde_json::{Value, json};
-use walpost_core::diagnostics::code;
 
 use super::*;
 
 /// Returns the bytes after the frame's header, or the reason without its code.
 fn encode(schema_type: &str, schema: &str, payload: &str) -> Result<Vec<u8>, String> {
     let framed = Encoder::new(258, schema_type, schema, &[]).unwrap().encode(payload.as_bytes(), "shop.B");
-    let framed = framed.map_err(|error| code::split(&error.reason).1.split(';').next().unwrap().to_owned())?;
+    let framed = framed.map_err(|error| error.problem.message_with_cause())?;
     assert_eq!(framed[..5], [0, 0, 0, 1, 2]);
     Ok(framed[5..].to_vec())
 }

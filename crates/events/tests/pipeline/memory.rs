@@ -69,7 +69,7 @@ fn assert_bounded(pipeline: &Pipeline<OneSchema>, payload: &str, is_published: b
     let peak = PEAK.get().cast_unsigned();
     assert!(peak <= 20 * payload.len() + 64_000_000, "{peak} bytes for a payload of {}", payload.len());
     assert_eq!(error.is_none(), is_published, "{error:?}");
-    assert!(error.is_none_or(|error| error.reason.starts_with("[payload_too_large]")));
+    assert!(error.is_none_or(|error| error.to_string().starts_with("[payload_too_large]")));
 }
 
 #[test]

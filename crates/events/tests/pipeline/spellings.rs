@@ -172,7 +172,7 @@ fn rule_that_ends_at_a_branch_refuses_a_value_without_its_wrapper() {
     ] {
         pipeline.redactor = rule(path, Action::Mask);
         let error = publish(&pipeline, &json!({"pay": pay}).to_string(), &[]).unwrap_err();
-        assert!(error.reason.starts_with("[redaction_failed]"), "{path}: {error:?}");
+        assert!(error.to_string().starts_with("[redaction_failed]"), "{path}: {error:?}");
     }
     let wrapped = publish(&pipeline, &json!({"pay": {"string": MARKER}}).to_string(), &[]).unwrap();
     assert!(wrapped.value.unwrap().ends_with(b"***"));

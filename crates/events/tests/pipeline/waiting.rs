@@ -2,6 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+
 use super::*;
 
 /// A registry whose answer is no longer recent once an event has been tried with the cached schema.
@@ -15,8 +18,8 @@ impl Schemas for Expiring {
     fn encoder(&self, _: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RouteError> {
         let was_recent = self.is_recent.swap(committed.is_some(), Ordering::Relaxed);
         if committed.is_some() && !was_recent {
-            let reason = "[registry_unavailable] no recent answer".to_owned();
-            return Err(RouteError::Pending(PendingSchema { reason, is_missing: false }));
+            let problem = Arc::new(Problem::new(codes::REGISTRY_UNAVAILABLE, "no recent answer"));
+            return Err(RouteError::Pending(PendingSchema { problem, is_missing: false }));
         }
         Ok(Arc::clone(&self.encoder))
     }
@@ -30,6 +33,6 @@ fn slow_mismatch_is_rejected_at_the_second_attempt() {
     let mut pipeline = empty();
     pipeline.encoding =
         Some(Encoding::new(Expiring { encoder, is_recent: true.into() }, Strategy::Topic, "A").unwrap());
-    assert!(publish(&pipeline, "{}", &[]).unwrap_err().reason.contains("[registry_unavailable]"));
-    assert!(publish(&pipeline, "{}", &[]).unwrap_err().reason.starts_with("[schema_mismatch]"));
+    assert!(publish(&pipeline, "{}", &[]).unwrap_err().to_string().contains("[registry_unavailable]"));
+    assert!(publish(&pipeline, "{}", &[]).unwrap_err().to_string().starts_with("[schema_mismatch]"));
 }

@@ -82,10 +82,10 @@ impl Endpoint {
             return Err(self.rejection(status, &body));
         }
         if !body.trim_start().starts_with('{') {
-            return Err(TokenError::Refused(format!("{self} returned no JSON; correct {url}")));
+            return Err(TokenError::refused(format!("{self} returned no JSON"), format!("correct {url}")));
         }
         Token::parse(body.as_bytes())
-            .map_err(|what| TokenError::Refused(format!("{self} returned {what}; check {url}")))
+            .map_err(|what| TokenError::refused(format!("{self} returned {what}"), format!("check {url}")))
     }
 
     fn authority(&self) -> &str {
@@ -94,9 +94,10 @@ impl Endpoint {
 
     fn unavailable(&self, error: impl fmt::Display) -> TokenError {
         let url = self.keys.url;
-        TokenError::Unavailable(format!(
-            "the request to {self} failed ({error}); check that it is reachable, and {url}"
-        ))
+        TokenError::unavailable(
+            format!("the request to {self} failed ({error})"),
+            format!("check that it is reachable, and {url}"),
+        )
     }
 
     /// Returns the ID or the secret as it is sent. RFC 6749 requires form-encoding, but some servers do not decode it,
@@ -130,11 +131,12 @@ impl Endpoint {
         let ca_file = self.keys.ca_file;
         match error {
             Error::TlsFile { cause, .. } => {
-                TokenError::Refused(format!("cannot load the CA file ({cause}); correct {ca_file}"))
+                TokenError::refused(format!("cannot load the CA file ({cause})"), format!("correct {ca_file}"))
             }
-            Error::Untrusted { cause, .. } => TokenError::Refused(format!(
-                "cannot verify the certificate of {self} ({cause}); for a private CA, set {ca_file}"
-            )),
+            Error::Untrusted { cause, .. } => TokenError::refused(
+                format!("cannot verify the certificate of {self} ({cause})"),
+                format!("for a private CA, set {ca_file}"),
+            ),
             Error::Connect { cause, .. } => self.unavailable(cause),
             Error::ConnectTimeout(_) | Error::ResponseTimeout(_) => TokenError::timed_out(&self.to_string()),
             error => self.unavailable(error),
@@ -152,15 +154,16 @@ impl Endpoint {
         let message =
             format!("{self} answered {status}") + &if text.is_empty() { text } else { format!(" ({text:?})") };
         if status.is_server_error() || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS) {
-            return TokenError::Unavailable(format!("{message}; check that service"));
+            return TokenError::unavailable(message, "check that service");
         }
-        TokenError::Refused(match status {
-            _ if fields["error"] == "invalid_scope" => format!("{message}; correct {scope}"),
+        let hint = match status {
+            _ if fields["error"] == "invalid_scope" => format!("correct {scope}"),
             StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                format!("{message}; check {client_id}, {client_secret} and {scope}")
+                format!("check {client_id}, {client_secret} and {scope}")
             }
-            _ => format!("{message}; correct {url}"),
-        })
+            _ => format!("correct {url}"),
+        };
+        TokenError::refused(message, hint)
     }
 }
 

@@ -138,10 +138,12 @@ pub(super) const TRANSFORMS: Group = Group {
             "walpost does not add timestamps to topic names; write the time into the route.by.field column.";
         "org.apache.kafka.connect.transforms.Filter", "", "" .. "", Decide:
             "walpost does not run predicates or scripts; filter by route or type with the keys under \"Filters\" in \
-             `walpost man --read outboxes`, or on PostgreSQL 15 and later with a row filter (WHERE) of the publication.";
+             `walpost man --read outboxes`, or on PostgreSQL 15 and later with a row filter (WHERE) of the \
+             publication.";
         "io.debezium.transforms.Filter", "", "1.2" .. "", Decide:
             "walpost does not run predicates or scripts; filter by route or type with the keys under \"Filters\" in \
-             `walpost man --read outboxes`, or on PostgreSQL 15 and later with a row filter (WHERE) of the publication.";
+             `walpost man --read outboxes`, or on PostgreSQL 15 and later with a row filter (WHERE) of the \
+             publication.";
         "io.debezium.transforms.ContentBasedRouter", "", "1.2" .. "", Decide:
             "walpost does not run scripts; write the topic into the route.by.field column.";
         "org.apache.kafka.connect.transforms.InsertHeader", "", "" .. "", Same:

@@ -50,12 +50,14 @@ impl State {
     /// Gives a client the token, or else the reason why there is none.
     pub(crate) fn supply(&self, client: &TokenReceiver) {
         let outcome = match (self.valid_token(), &self.error) {
-            (Some(token), _) => client.set_token(&token.value, token.expires_at, &self.extensions),
-            (None, Some(error)) => Err(error.to_string()),
+            (Some(token), _) => client
+                .set_token(&token.value, token.expires_at, &self.extensions)
+                .map_err(|cause| TokenError::refused(cause, "")),
+            (None, Some(error)) => Err(error.clone()),
             (None, None) => Ok(()),
         };
-        if let Err(reason) = outcome {
-            client.set_failure(&reason);
+        if let Err(error) = outcome {
+            super::supply_failure(client, &error);
         }
     }
 
@@ -79,7 +81,7 @@ impl State {
                     let seconds = token.remaining().as_secs();
                     let message = format!("cannot renew the Kafka token, which expires in {seconds} s");
                     let finding = Finding::warning(codes::KAFKA_TOKEN_RENEWAL_FAILED, SUBJECT, message, "");
-                    raise!(finding.because(error.message()), Lifetime::For(token.remaining()));
+                    raise!(finding.cause(&error.cause).hint(&error.hint), Lifetime::For(token.remaining()));
                 }
                 self.error = Some(error);
             }

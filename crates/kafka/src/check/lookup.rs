@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 
 use super::check_topic;
 use crate::client::Client;
@@ -25,7 +26,7 @@ impl TopicLookup {
     }
 
     /// Returns why a topic accepts no records, if the brokers say so within a second.
-    pub async fn refusal(&self, topic: &str) -> Option<String> {
+    pub async fn refusal(&self, topic: &str) -> Option<Problem> {
         let shared = Arc::clone(&self.0);
         let topic = topic.to_owned();
         let look_up = move || {
@@ -33,7 +34,7 @@ impl TopicLookup {
             let client = client.get_or_init(|| Client::new(settings, Context::new(settings)).ok()).as_ref()?;
             let finding = check_topic(client, settings, &topic, Instant::now() + TIMEOUT).err()?;
             let refusals = [codes::TOPIC_MISSING, codes::TOPIC_NOT_AUTHORIZED];
-            refusals.contains(&finding.code).then(|| finding.to_string())
+            refusals.contains(&finding.code).then(|| finding.problem.of_topic(topic))
         };
         tokio::task::spawn_blocking(look_up).await.ok().flatten()
     }

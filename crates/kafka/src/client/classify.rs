@@ -5,7 +5,10 @@
 //! an outage, because logging it and retrying loses nothing.
 
 use rdkafka::types::RDKafkaErrorCode as Code;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::time::Timestamp;
 
 /// The code for a record that librdkafka reported as delivered, although no broker acknowledged it.
@@ -81,8 +84,8 @@ fn class_of(code: Code) -> Class {
     }
 }
 
-/// Returns the class and message for a record that failed with this code.
-pub(crate) fn failure(code: Code, record: &Undelivered<'_>) -> Failure {
+/// Returns the class and the problem of a record that failed with this code. A suggested command names `servers`.
+pub(crate) fn failure(code: Code, record: &Undelivered<'_>, servers: &str) -> Failure {
     let class = match code {
         // The row requested no partition, so the topic has none at all.
         Code::UnknownPartition if record.partition.is_none() => Class::Route,
@@ -90,30 +93,36 @@ pub(crate) fn failure(code: Code, record: &Undelivered<'_>) -> Failure {
         Code::InvalidTimestamp if !record.is_dated_by_row => Class::Route,
         _ => class_of(code),
     };
-    Failure::new(class, reason(class, code, record))
+    Failure::new(class, problem(class, code, record, servers))
 }
 
 /// Like [`failure`], for a principal that has delivered records before. A revoked ACL is treated as an outage, because
 /// an administrator can restore it without restarting the relay.
-pub(crate) fn failure_after_delivery(code: Code, record: &Undelivered<'_>) -> Failure {
+pub(crate) fn failure_after_delivery(code: Code, record: &Undelivered<'_>, servers: &str) -> Failure {
     if !is_non_topic_acl_error(code) {
-        return failure(code, record);
+        return failure(code, record, servers);
     }
-    let Undelivered { topic, size, .. } = *record;
-    Failure::new(
-        Class::Sink,
-        format!(
-            "[kafka_acl_revoked] cannot deliver a record of {size} bytes to topic \"{topic}\": {code}, although the \
-             principal was authorized earlier; to restore the ACL, run: kafka-acls.sh --bootstrap-server <broker> \
-             --add --allow-principal <principal> --producer --topic {topic}"
-        ),
-    )
+    let problem = undelivered(codes::KAFKA_ACL_REVOKED, record)
+        .cause(format!("{code}, although the principal was authorized earlier"))
+        .hint(Hint::new("to restore the ACL, run: ").shell(grant_command(servers, record.topic)));
+    Failure::new(Class::Sink, problem)
 }
 
-/// Fills in the `<broker>` placeholder of the commands that this module suggests.
-pub(crate) fn with_servers(failure: &Failure, servers: &str) -> Failure {
-    let reason = failure.reason.replace("--bootstrap-server <broker>", &format!("--bootstrap-server {servers}"));
-    Failure::new(failure.class, reason)
+/// Returns the command that creates a topic for events.
+#[must_use]
+pub fn create_command(servers: &str, topic: &str) -> String {
+    format!("kafka-topics.sh --bootstrap-server {servers} --create --topic {topic} --partitions 3")
+}
+
+/// Returns the command that lets the relay publish to a topic.
+#[must_use]
+pub fn grant_command(servers: &str, topic: &str) -> String {
+    format!("kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> --producer --topic {topic}")
+}
+
+fn undelivered(code: codes::Code, record: &Undelivered<'_>) -> Problem {
+    let Undelivered { topic, size, .. } = *record;
+    Problem::new(code, format!("cannot deliver a record of {size} bytes to topic \"{topic}\"")).of_topic(topic)
 }
 
 /// Whether the code reports a missing ACL on the cluster or the transactional id. Kafka allows idempotent writes to any
@@ -124,37 +133,33 @@ pub(crate) fn is_non_topic_acl_error(code: Code) -> bool {
 
 /// Returns the failure for a record that the producer rejected as too large before sending it.
 pub(crate) fn too_large_for_producer(record: &Undelivered<'_>, limit: &str) -> Failure {
-    let Undelivered { topic, size, .. } = *record;
-    let reason = format!(
-        "[record_exceeds_producer_limit] cannot deliver a record of {size} bytes to topic \"{topic}\": {}: it exceeds \
-         the producer's message.max.bytes = {limit}; set \"message.max.bytes\" = {} under [sink.kafka] and restart, \
-         and raise the topic's max.message.bytes too",
-        Code::MessageSizeTooLarge,
-        sufficient_limit(size)
+    let cause = format!("{}: it exceeds the producer's message.max.bytes = {limit}", Code::MessageSizeTooLarge);
+    let hint = format!(
+        "set \"message.max.bytes\" = {} under [sink.kafka] and restart, and raise the topic's max.message.bytes too",
+        sufficient_limit(record.size)
     );
-    Failure::new(Class::Row, reason)
+    Failure::new(Class::Row, undelivered(codes::RECORD_EXCEEDS_PRODUCER_LIMIT, record).cause(cause).hint(hint))
 }
 
 /// Returns the failure for a record that the broker rejected as too large. `limit` is the topic's limit, if known.
-pub(crate) fn too_large_for_topic(record: &Undelivered<'_>, limit: Option<&str>) -> Failure {
-    let Undelivered { topic, size, .. } = *record;
-    let reason = format!(
-        "[record_too_large] cannot deliver a record of {size} bytes to topic \"{topic}\": {}: {}",
-        Code::MessageSizeTooLarge,
-        exceeds("max.message.bytes", limit, record)
-    );
-    Failure::new(Class::Row, reason)
+pub(crate) fn too_large_for_topic(record: &Undelivered<'_>, limit: Option<&str>, servers: &str) -> Failure {
+    Failure::new(Class::Row, exceeds(Code::MessageSizeTooLarge, limit, record, servers))
 }
 
 /// Names the topic setting that a record exceeds, and the command that raises it.
-fn exceeds(setting: &str, limit: Option<&str>, record: &Undelivered<'_>) -> String {
+fn exceeds(code: Code, limit: Option<&str>, record: &Undelivered<'_>, servers: &str) -> Problem {
+    // RECORD_LIST_TOO_LARGE: the batch does not fit in a log segment.
+    let setting = if code == Code::MessageBatchTooLarge { "segment.bytes" } else { "max.message.bytes" };
     let value = limit.map(|limit| format!(" = {limit}")).unwrap_or_default();
-    format!(
-        "it exceeds the topic's {setting}{value}; to raise the limit, run: kafka-configs.sh --bootstrap-server \
-         <broker> --entity-type topics --entity-name {} --alter --add-config {setting}={}",
+    let raise = format!(
+        "kafka-configs.sh --bootstrap-server {servers} --entity-type topics --entity-name {} --alter --add-config \
+         {setting}={}",
         record.topic,
         sufficient_limit(record.size)
-    )
+    );
+    undelivered(codes::RECORD_TOO_LARGE, record)
+        .cause(format!("{code}: it exceeds the topic's {setting}{value}"))
+        .hint(Hint::new("to raise the limit, run: ").shell(raise))
 }
 
 /// Returns a limit that fits a key and value of `size` bytes, with room for headers and the batch overhead.
@@ -163,98 +168,82 @@ fn sufficient_limit(size: usize) -> usize {
     size.saturating_add(ROOM)
 }
 
-/// Returns the [code](walpost_core::diagnostics::code) for an undelivered record.
-fn stable_code(class: Class, code: Code) -> &'static str {
+fn problem(class: Class, code: Code, record: &Undelivered<'_>, servers: &str) -> Problem {
+    let failed = |own_code| undelivered(own_code, record).cause(code);
+    let failed_as = |own_code, detail: &str| undelivered(own_code, record).cause(format!("{code}: {detail}"));
     match (class, code) {
-        (_, Code::MessageSizeTooLarge | Code::MessageBatchTooLarge | Code::InvalidMessageSize) => "record_too_large",
-        (_, Code::UnsupportedForMessageFormat | Code::UnsupportedCompressionType) => "compression_unsupported",
-        (_, Code::PolicyViolation) => "kafka_throttled",
-        (_, UNACKNOWLEDGED) => "record_unacknowledged",
-        (_, Code::InvalidTimestamp) => "record_timestamp_refused",
-        (Class::Row, Code::UnknownPartition) => "record_partition_missing",
-        (_, Code::TopicAuthorizationFailed) => "topic_not_authorized",
-        (Class::Route, _) => "topic_missing",
-        (Class::Row, _) => "record_invalid",
-        (Class::Withdrawn, _) => "record_withdrawn",
-        (Class::Configuration, _) => "sink_refused",
-        (Class::Sink, _) => "kafka_temporary_error",
-    }
-}
-
-fn reason(class: Class, code: Code, record: &Undelivered<'_>) -> String {
-    let Undelivered { topic, size, partition, .. } = *record;
-    let stable = stable_code(class, code);
-    let summary = format!("[{stable}] cannot deliver a record of {size} bytes to topic \"{topic}\": {code}");
-    match (class, code) {
-        (_, Code::MessageSizeTooLarge | Code::InvalidMessageSize) => too_large_for_topic(record, None).reason,
-        // RECORD_LIST_TOO_LARGE: the batch does not fit in a log segment.
-        (_, Code::MessageBatchTooLarge) => format!("{summary}: {}", exceeds("segment.bytes", None, record)),
-        (_, Code::InvalidRecord) => format!(
-            "{summary}; check the topic's cleanup.policy, because a compacted topic rejects records without a key. \
-             With broker-side schema validation (Confluent), the key and value must be in the schema registry's format"
-        ),
-        (_, Code::UnsupportedForMessageFormat | Code::UnsupportedCompressionType) => format!(
-            "{summary}: the broker does not accept the compression codec or the record format; set \
-             \"compression.type\" = \"none\" under [sink.kafka]"
-        ),
-        (_, Code::PolicyViolation) => format!(
-            "{summary}: the broker is throttling the producer or enforcing a quota; retrying. If this continues, check \
-             the cluster's throughput and storage limits"
-        ),
-        (_, UNACKNOWLEDGED) => format!(
-            "{summary}: the broker acknowledged later records of the partition, but not this one; sending it again. \
-             Those records may have overtaken it, so check the order of the topic's keys at this time"
-        ),
-        (_, Code::InvalidTimestamp) => format!("{summary}: {}", timestamp_advice(record, now_ms())),
-        (Class::Row, Code::UnknownPartition) => {
-            format!("{summary}: the topic has no partition {}, which the row requests", partition.unwrap_or(-1))
+        (_, Code::MessageSizeTooLarge | Code::InvalidMessageSize) => {
+            exceeds(Code::MessageSizeTooLarge, None, record, servers)
         }
-        (_, Code::TopicAuthorizationFailed) => format!(
-            "{summary}; to grant access, run: kafka-acls.sh --bootstrap-server <broker> --add --allow-principal \
-             <principal> --producer --topic {topic}"
+        (_, Code::MessageBatchTooLarge) => exceeds(code, None, record, servers),
+        (_, Code::InvalidRecord) => failed(codes::RECORD_INVALID).hint(
+            "check the topic's cleanup.policy, because a compacted topic rejects records without a key. With \
+                   broker-side schema validation (Confluent), the key and value must be in the schema registry's \
+                   format",
         ),
-        (Class::Route, _) => format!(
-            "{summary}; to create the topic, run: kafka-topics.sh --bootstrap-server <broker> --create --topic {topic} \
-             --partitions 3"
+        (_, Code::UnsupportedForMessageFormat | Code::UnsupportedCompressionType) => failed_as(
+            codes::COMPRESSION_UNSUPPORTED,
+            "the broker does not accept the compression codec or the record format",
+        )
+        .hint("set \"compression.type\" = \"none\" under [sink.kafka]"),
+        (_, Code::PolicyViolation) => {
+            failed_as(codes::KAFKA_THROTTLED, "the broker is throttling the producer or enforcing a quota")
+                .hint("retrying. If this continues, check the cluster's throughput and storage limits")
+        }
+        (_, UNACKNOWLEDGED) => failed_as(
+            codes::RECORD_UNACKNOWLEDGED,
+            "the broker acknowledged later records of the partition, but not this one",
+        )
+        .hint(
+            "sending it again. Those records may have overtaken it, so check the order of the topic's keys at this \
+               time",
         ),
-        (Class::Row, _) => format!("{summary}; correct the row or the routing settings"),
-        (Class::Withdrawn, _) => format!("{summary}; the record was withdrawn and will be sent again"),
-        (Class::Configuration, _) => format!("{summary}; correct the [sink.kafka] settings or the principal's ACLs"),
-        (Class::Sink, _) => format!("{summary}; retrying"),
+        (_, Code::InvalidTimestamp) => refused_timestamp(record, now_ms(), servers),
+        (Class::Row, Code::UnknownPartition) => {
+            let detail =
+                format!("the topic has no partition {}, which the row requests", record.partition.unwrap_or(-1));
+            failed_as(codes::RECORD_PARTITION_MISSING, &detail)
+        }
+        (_, Code::TopicAuthorizationFailed) => failed(codes::TOPIC_NOT_AUTHORIZED)
+            .hint(Hint::new("to grant access, run: ").shell(grant_command(servers, record.topic))),
+        (Class::Route, _) => failed(codes::TOPIC_MISSING)
+            .hint(Hint::new("to create the topic, run: ").shell(create_command(servers, record.topic))),
+        (Class::Row, _) => failed(codes::RECORD_INVALID).hint("correct the row or the routing settings"),
+        (Class::Withdrawn, _) => {
+            failed(codes::RECORD_WITHDRAWN).hint("the record was withdrawn and will be sent again")
+        }
+        (Class::Configuration, _) => {
+            failed(codes::SINK_REFUSED).hint("correct the [sink.kafka] settings or the principal's ACLs")
+        }
+        (Class::Sink, _) => failed(codes::KAFKA_TEMPORARY_ERROR).hint("retrying"),
     }
 }
 
 /// Returns the failure for a negative timestamp. No topic setting allows one, so it is a row error even if a wrong
 /// clock caused it.
 pub(crate) fn before_1970(record: &Undelivered<'_>) -> Failure {
-    let Undelivered { topic, size, timestamp_ms, is_dated_by_row, .. } = *record;
-    let time = format_timestamp(timestamp_ms.unwrap_or_default());
-    let origin = timestamp_origin(is_dated_by_row);
-    let remedy = if is_dated_by_row {
+    let time = format_timestamp(record.timestamp_ms.unwrap_or_default());
+    let origin = timestamp_origin(record.is_dated_by_row);
+    let cause =
+        format!("{}: its timestamp {time} ({origin}) is before 1970, which Kafka cannot store", Code::InvalidTimestamp);
+    let hint = if record.is_dated_by_row {
         "correct the row"
     } else {
         "correct the database server's clock. To send this row, set table.field.event.timestamp to a column that \
          holds a valid time"
     };
-    Failure::new(
-        Class::Row,
-        format!(
-            "[record_timestamp_negative] cannot deliver a record of {size} bytes to topic \"{topic}\": {}: its \
-             timestamp {time} ({origin}) is before 1970, which Kafka cannot store; {remedy}",
-            Code::InvalidTimestamp
-        ),
-    )
+    Failure::new(Class::Row, undelivered(codes::RECORD_TIMESTAMP_NEGATIVE, record).cause(cause).hint(hint))
 }
 
 /// Explains which topic limit a timestamp violates and how to fix it. librdkafka drops the broker's explanation, so the
 /// local clock decides between "too old" and "too new". The text stays the same across retries.
-fn timestamp_advice(record: &Undelivered<'_>, now_ms: i64) -> String {
+fn refused_timestamp(record: &Undelivered<'_>, now_ms: i64, servers: &str) -> Problem {
     let Undelivered { topic, timestamp_ms, is_dated_by_row, .. } = *record;
     let origin = timestamp_origin(is_dated_by_row);
     let (before, after) = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms");
     // The number is Kafka's default.
     let (allow_past, allow_future) = (format!("{before}=9223372036854775807"), format!("{after}=<ms>"));
-    let (problem, clocks, change) = match timestamp_ms {
+    let (violation, clocks, change) = match timestamp_ms {
         Some(ms) if ms <= now_ms => {
             (format!("{} ({origin}) is older than the topic's {before} allows", format_timestamp(ms)), "", allow_past)
         }
@@ -274,11 +263,15 @@ fn timestamp_advice(record: &Undelivered<'_>, now_ms: i64) -> String {
         ),
     };
     let row = if is_dated_by_row { ", or correct the row" } else { "" };
-    format!(
-        "its timestamp {problem}; {clocks}raise the limit with kafka-configs.sh --bootstrap-server <broker> --alter \
-         --entity-type topics --entity-name {topic} --add-config {change}, or set \
-         message.timestamp.type=LogAppendTime to use the broker's clock{row}"
-    )
+    let alter = format!(
+        "kafka-configs.sh --bootstrap-server {servers} --alter --entity-type topics --entity-name \
+                         {topic} --add-config {change}"
+    );
+    let hint = Hint::new(format!("{clocks}raise the limit with "))
+        .shell(alter)
+        .text(format!(", or set message.timestamp.type=LogAppendTime to use the broker's clock{row}"));
+    let cause = format!("{}: its timestamp {violation}", Code::InvalidTimestamp);
+    undelivered(codes::RECORD_TIMESTAMP_REFUSED, record).cause(cause).hint(hint)
 }
 
 fn timestamp_origin(is_dated_by_row: bool) -> &'static str {
@@ -317,6 +310,10 @@ mod tests {
         }
     }
 
+    fn timestamp_advice(record: &Undelivered<'_>, now_ms: i64) -> String {
+        refused_timestamp(record, now_ms, "<broker>").to_string()
+    }
+
     #[test]
     fn permanent_rejections_are_row_errors() {
         use Code::*;
@@ -328,11 +325,11 @@ mod tests {
     #[test]
     fn throttling_and_unsupported_codec_are_not_row_errors() {
         for classify in [failure, failure_after_delivery] {
-            assert_eq!(classify(Code::PolicyViolation, &RECORD).class, Class::Sink);
+            assert_eq!(classify(Code::PolicyViolation, &RECORD, "<broker>").class, Class::Sink);
             for code in [Code::UnsupportedForMessageFormat, Code::UnsupportedCompressionType] {
-                let failure = classify(code, &RECORD);
+                let failure = classify(code, &RECORD, "<broker>");
                 assert_eq!(failure.class, Class::Configuration);
-                assert!(failure.reason.contains("compression.type"), "{failure}");
+                assert!(failure.problem.to_string().contains("compression.type"), "{failure}");
             }
         }
     }
@@ -373,12 +370,12 @@ mod tests {
     #[test]
     fn revoked_acl_is_retried_after_a_delivery() {
         for code in [Code::ClusterAuthorizationFailed, Code::TransactionalIdAuthorizationFailed] {
-            assert_eq!(failure(code, &RECORD).class, Class::Configuration);
-            let retried = failure_after_delivery(code, &RECORD);
+            assert_eq!(failure(code, &RECORD, "<broker>").class, Class::Configuration);
+            let retried = failure_after_delivery(code, &RECORD, "<broker>");
             assert_eq!(retried.class, Class::Sink);
-            assert!(retried.reason.contains("kafka-acls.sh"), "{retried}");
+            assert!(retried.problem.to_string().contains("kafka-acls.sh"), "{retried}");
         }
-        assert_eq!(failure_after_delivery(Code::SSL, &RECORD), failure(Code::SSL, &RECORD));
+        assert_eq!(failure_after_delivery(Code::SSL, &RECORD, "<broker>"), failure(Code::SSL, &RECORD, "<broker>"));
     }
 
     #[test]
@@ -418,11 +415,8 @@ mod tests {
             (Code::PurgeQueue, &["PurgeQueue", "[record_withdrawn]"]),
             (Code::NetworkException, &["NetworkException", "[kafka_temporary_error]"]),
         ] {
-            let reason = failure(code, &RECORD).reason;
-            assert!(
-                walpost_core::diagnostics::code::split(&reason).0.is_some() && reason.contains("\"orders\""),
-                "{reason}"
-            );
+            let reason = failure(code, &RECORD, "<broker>").problem.to_string();
+            assert!(reason.contains("\"orders\""), "{reason}");
             for fragment in fragments {
                 assert!(reason.contains(fragment), "{fragment:?} in {reason}");
             }
@@ -431,18 +425,18 @@ mod tests {
 
     #[test]
     fn reason_names_missing_partition() {
-        let requested = failure(Code::UnknownPartition, &Undelivered { partition: Some(7), ..RECORD });
+        let requested = failure(Code::UnknownPartition, &Undelivered { partition: Some(7), ..RECORD }, "<broker>");
         assert_eq!(requested.class, Class::Row);
-        assert!(requested.reason.contains("no partition 7"), "{requested}");
-        assert_eq!(failure(Code::UnknownPartition, &RECORD).class, Class::Route);
+        assert!(requested.problem.to_string().contains("no partition 7"), "{requested}");
+        assert_eq!(failure(Code::UnknownPartition, &RECORD, "<broker>").class, Class::Route);
     }
 
     #[test]
     fn rejected_timestamp_is_a_row_error_only_if_it_comes_from_a_column() {
         let chosen = Undelivered { is_dated_by_row: true, ..RECORD };
-        assert_eq!(failure(Code::InvalidTimestamp, &RECORD).class, Class::Route);
-        assert_eq!(failure(Code::InvalidTimestamp, &chosen).class, Class::Row);
-        assert_eq!(failure_after_delivery(Code::InvalidTimestamp, &RECORD).class, Class::Route);
+        assert_eq!(failure(Code::InvalidTimestamp, &RECORD, "<broker>").class, Class::Route);
+        assert_eq!(failure(Code::InvalidTimestamp, &chosen, "<broker>").class, Class::Row);
+        assert_eq!(failure_after_delivery(Code::InvalidTimestamp, &RECORD, "<broker>").class, Class::Route);
     }
 
     #[test]
@@ -453,10 +447,15 @@ mod tests {
                 let message = before_1970(&Undelivered { timestamp_ms: Some(ms), is_dated_by_row, ..RECORD });
                 assert_eq!(message.class, Class::Row);
                 assert!(
-                    message.reason.contains("before 1970") && message.reason.ends_with(fragments) == is_dated_by_row,
+                    message.problem.to_string().contains("before 1970")
+                        && message.problem.to_string().ends_with(fragments) == is_dated_by_row,
                     "{message}"
                 );
-                assert!(message.reason.contains(fragments) && !message.reason.contains("kafka-configs"), "{message}");
+                assert!(
+                    message.problem.to_string().contains(fragments)
+                        && !message.problem.to_string().contains("kafka-configs"),
+                    "{message}"
+                );
             }
         }
     }

@@ -14,9 +14,12 @@ use rdkafka::message::{DeliveryResult, Message};
 use rdkafka::producer::ProducerContext;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tracing::{debug, error, info, warn};
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::problem::Problem;
 
 use crate::bearer;
+use crate::bearer::TokenError;
 use crate::client::classify;
 use crate::client::classify::Undelivered;
 use crate::client::inbox::{DeliveryError, Inbox, Report, Tag, Written};
@@ -84,10 +87,8 @@ struct Connectivity {
     rejection: Option<String>,
     /// The number of SASL and TLS errors. A single one may come from a broker that was shutting down.
     rejections: u32,
-    /// Why the client has no OAUTHBEARER token, with a remedy. It explains any login error that follows.
-    token_failure: Option<String>,
-    /// Whether that failure needs an operator.
-    is_token_refused: bool,
+    /// Why the client has no OAUTHBEARER token. It explains any login error that follows.
+    token_failure: Option<TokenError>,
     /// The last error, because rdkafka reports every one twice.
     last: Option<(Code, String)>,
     /// The last error other than "all brokers are down".
@@ -149,12 +150,12 @@ impl Context {
     /// Classifies a record's error, taking into account whether the principal has delivered before.
     pub(crate) fn failure(&self, code: Code, record: &Undelivered<'_>) -> Failure {
         let to_failure = if self.has_delivered() { classify::failure_after_delivery } else { classify::failure };
-        classify::with_servers(&to_failure(code, record), &self.servers)
+        to_failure(code, record, &self.servers)
     }
 
     /// Returns the failure for a record that exceeds the topic's size limit. `limit` is that limit, if known.
     pub(crate) fn too_large_for_topic(&self, record: &Undelivered<'_>, limit: Option<&str>) -> Failure {
-        classify::with_servers(&classify::too_large_for_topic(record, limit), &self.servers)
+        classify::too_large_for_topic(record, limit, &self.servers)
     }
 
     /// Whether the client's statistics, or its debug lines of the context `eos`, have shown a producer ID.
@@ -184,7 +185,8 @@ impl Context {
     /// Returns the last connection error since a broker last answered.
     pub(crate) fn last_error(&self) -> Option<String> {
         let connectivity = self.connectivity();
-        [&connectivity.token_failure, &connectivity.rejection, &connectivity.cause].into_iter().find_map(Clone::clone)
+        let token_failure = connectivity.token_failure.as_ref().map(ToString::to_string);
+        token_failure.or_else(|| connectivity.rejection.clone()).or_else(|| connectivity.cause.clone())
     }
 
     /// Returns an address other than those of `bootstrap.servers` to which the last connection has failed.
@@ -207,21 +209,28 @@ impl Context {
         self.connectivity().tries_next_address
     }
 
-    /// Returns a message with a code and a remedy, if a login has failed since a broker last answered.
-    pub(crate) fn login_failure(&self) -> Option<String> {
+    /// Returns the problem, if a login has failed since a broker last answered.
+    pub(crate) fn login_failure(&self) -> Option<Problem> {
         let connectivity = self.connectivity();
         let servers = &self.servers;
-        if let Some(cause) = &connectivity.token_failure {
-            return Some(format!("[kafka_token_unavailable] cannot log in to Kafka at {servers}: {cause}"));
+        if let Some(error) = &connectivity.token_failure {
+            return Some(error.explain(Problem::new(
+                codes::KAFKA_TOKEN_UNAVAILABLE,
+                format!("cannot log in to Kafka at {servers}"),
+            )));
         }
         let cause = connectivity.rejection.as_ref()?;
         let remedy = certificate_remedy(cause)
             .unwrap_or("correct sasl.* or ssl.* under [sink.kafka], or the user's credentials on the brokers");
-        Some(format!("[kafka_login_failed] cannot log in to Kafka at {servers}: {cause}; {remedy}"))
+        Some(
+            Problem::new(codes::KAFKA_LOGIN_FAILED, format!("cannot log in to Kafka at {servers}"))
+                .cause(cause)
+                .hint(remedy),
+        )
     }
 
-    /// Returns why the client has no OAUTHBEARER token, with a remedy.
-    pub(crate) fn token_failure(&self) -> Option<String> {
+    /// Returns why the client has no OAUTHBEARER token.
+    pub(crate) fn token_failure(&self) -> Option<TokenError> {
         self.connectivity().token_failure.clone()
     }
 
@@ -280,14 +289,17 @@ impl Context {
 
 impl Connectivity {
     fn fatal_login_error(&self) -> Option<Failure> {
-        if let Some(message) = self.token_failure.as_ref().filter(|_| self.is_token_refused && !self.has_connected) {
-            return Some(Failure::new(Class::Configuration, format!("[kafka_login_failed] {message}")));
+        if let Some(error) = self.token_failure.as_ref().filter(|error| error.is_refused && !self.has_connected) {
+            let problem =
+                Problem::new(codes::KAFKA_LOGIN_FAILED, error.summary()).cause(&error.cause).hint(&error.hint);
+            return Some(Failure::new(Class::Configuration, problem));
         }
         let is_final = self.rejections > 1 && self.is_all_down && !self.has_connected;
         let rejection = self.rejection.as_ref().filter(|_| is_final)?;
         let remedy =
             certificate_remedy(rejection).unwrap_or("correct security.protocol, sasl.* or ssl.* under [sink.kafka]");
-        let reason = format!("[kafka_login_failed] cannot log in to any broker: {rejection}; {remedy}");
+        let reason =
+            Problem::new(codes::KAFKA_LOGIN_FAILED, "cannot log in to any broker").cause(rejection).hint(remedy);
         Some(Failure::new(Class::Configuration, reason))
     }
 
@@ -300,10 +312,9 @@ impl Connectivity {
         if code != Code::AllBrokersDown {
             self.cause = Some(reason.to_owned());
         }
-        if let Some(message) = bearer::token_failure(reason) {
-            self.is_token_refused = !bearer::is_outage(reason);
+        if let Some(error) = bearer::token_failure(reason) {
             self.is_unreachable = true;
-            let is_known = self.token_failure.replace(message.to_owned()).as_deref() == Some(message);
+            let is_known = self.token_failure.replace(error.clone()) == Some(error);
             return if is_known { ErrorKind::Known } else { ErrorKind::NoToken };
         }
         if is_login_error(code) && self.token_failure.is_some() {
@@ -499,23 +510,23 @@ impl ClientContext for Context {
             ErrorKind::Unreachable if code == Code::AllBrokersDown => {
                 warn!(code = "kafka_unreachable", remedy = self.outage_remedy(), "{}", self.outage_message());
             }
-            // Alerts on the released log may match the code in these three messages.
             ErrorKind::Unreachable => {
                 let outage = self.outage_message();
                 let remedy = self.unreachable_advertised_address().filter(|_| !self.has_delivered());
                 let remedy = remedy.map(|_| MISADVERTISED).or(self.outage_remedy());
-                warn!(code = "kafka_unreachable", kafka_code = ?code, remedy, "[kafka_unreachable] {outage}: {reason}");
+                warn!(code = "kafka_unreachable", kafka_code = ?code, remedy, "{outage}: {reason}");
             }
             ErrorKind::Rejected => error!(
                 code = "kafka_login_failed",
                 kafka_code = ?code,
-                "[kafka_login_failed] cannot log in to a broker: {reason}"
+                "cannot log in to a broker: {reason}"
             ),
             ErrorKind::NoToken => {
-                let message = bearer::token_failure(reason).unwrap_or(reason);
+                let message =
+                    bearer::token_failure(reason).map_or_else(|| reason.to_owned(), |error| error.to_string());
                 error!(code = "kafka_token_unavailable", "cannot log in to Kafka: {message}");
             }
-            ErrorKind::Other => warn!(code = "kafka_client_error", kafka_code = ?code, "[kafka_client_error] {reason}"),
+            ErrorKind::Other => warn!(code = "kafka_client_error", kafka_code = ?code, "{reason}"),
         }
         if is_fatal {
             self.shared.is_shut.store(true, Ordering::Relaxed);
@@ -566,7 +577,10 @@ mod tests {
         }
         let error = reports[0].outcome.as_ref().unwrap_err();
         let failure = client.context().failure(error.code, &error.record());
-        assert!(failure.class == Class::Sink && failure.reason.starts_with("[record_unacknowledged]"), "{failure}");
+        assert!(
+            failure.class == Class::Sink && failure.problem.to_string().starts_with("[record_unacknowledged]"),
+            "{failure}"
+        );
         assert!(reports[1].outcome.is_ok() && client.context().is_shut());
     }
 
@@ -606,7 +620,7 @@ mod tests {
         for errors in [[first, down, again], [down, first, again], [first, again, down]] {
             let failure = after(&errors).0.fatal_login_error().unwrap();
             assert_eq!(failure.class, Class::Configuration);
-            assert!(failure.reason.contains("invalid credentials;"), "{failure}");
+            assert!(failure.problem.to_string().contains("invalid credentials;"), "{failure}");
         }
         assert_eq!(after(&[first, down, again]).1, [ErrorKind::Rejected, ErrorKind::Known, ErrorKind::Known]);
     }
@@ -616,7 +630,10 @@ mod tests {
         let context = Context::default();
         context.connectivity().on_error(Code::Authentication, "invalid credentials");
         let message = context.login_failure().unwrap();
-        assert!(message.contains("invalid credentials; correct sasl.* or ssl.* under [sink.kafka]"), "{message}");
+        assert!(
+            message.to_string().contains("invalid credentials; correct sasl.* or ssl.* under [sink.kafka]"),
+            "{message}"
+        );
     }
 
     #[test]

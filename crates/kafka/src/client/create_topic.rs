@@ -45,7 +45,7 @@ impl NewTopic<'_> {
     /// record that only it has.
     pub(crate) fn create(&self, settings: &Settings) -> Result<bool, Refusal> {
         let admin = super::admin(settings)
-            .map_err(|error| refusal(Code::InvalidConfig, &super::creation_error_message(&error)))?;
+            .map_err(|error| refusal(Code::InvalidConfig, &super::creation_problem(&error).without_code()))?;
         if self.may_need_min_in_sync() {
             let broker = broker_config(&admin);
             if self.needs_min_in_sync(|name| value_of(broker.as_ref()?, name)?.parse().ok()) {

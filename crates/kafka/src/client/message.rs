@@ -22,7 +22,7 @@ pub(crate) struct Message {
     pub(crate) key: Option<Bytes>,
     pub(crate) value: Option<Bytes>,
     /// Most records have only the `id` header.
-    pub(crate) headers: SmallVec<[Header; 1]>,
+    pub(crate) headers: SmallVec<Header, 1>,
     pub(crate) timestamp_ms: i64,
     pub(crate) is_dated_by_row: bool,
     /// The partition that the row requested, if any.

@@ -14,7 +14,7 @@ use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, raise};
 
-use crate::client::{Client, creation_error_message};
+use crate::client::{Client, creation_problem};
 use crate::settings::Settings;
 
 /// The subject of a finding about the files.
@@ -103,7 +103,7 @@ impl Reload {
                     let message = "cannot load the changed TLS or password files, so the previous ones stay in use";
                     let finding =
                         Finding::warning(codes::KAFKA_TLS_FILES_UNUSABLE, SUBJECT, message, "correct the files");
-                    raise!(finding.cause(creation_error_message(&error)), Lifetime::UntilCleared);
+                    raise!(finding.cause(creation_problem(&error)), Lifetime::UntilCleared);
                     Outcome::Unusable(versions)
                 },
                 Outcome::Created,

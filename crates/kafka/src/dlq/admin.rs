@@ -8,8 +8,10 @@ mod selection;
 
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, Unreadable};
 use walpost_core::dlq::{DeadLetter, DeadLetterId};
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 
 use super::format::MarkRecord;
@@ -32,7 +34,7 @@ const OPEN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct DlqAdmin {
     reader: IndexReader,
     /// A warning that an open transaction may hide some dead letters.
-    hidden: Option<String>,
+    hidden: Option<Problem>,
     records: RecordBuilder,
     settings: Settings,
 }
@@ -45,9 +47,13 @@ impl DlqAdmin {
     pub async fn open(settings: &Settings, relay: &str, topic: &str) -> Result<Self, DlqError> {
         let hidden = match await_open_transactions(settings, topic, PARTITION, OPEN_TRANSACTION_TIMEOUT).await {
             Ok(_) => None,
-            Err(error @ ReadError::Hidden { offset, .. }) => {
-                Some(format!("[dlq_list_incomplete] dead letters from offset {offset} onward are not listed: {error}"))
-            }
+            Err(error @ ReadError::Hidden { offset, .. }) => Some(
+                Problem::new(
+                    codes::DLQ_LIST_INCOMPLETE,
+                    format!("dead letters from offset {offset} onward are not listed"),
+                )
+                .because(error),
+            ),
             Err(error) => return Err(DlqError::Read(error)),
         };
         let index = SharedIndex::new(relay, true);
@@ -80,7 +86,7 @@ impl DlqAdmin {
 
     /// Returns warnings about omitted records: the first few damaged ones, and any that an open transaction hides.
     #[must_use]
-    pub fn left_out(&self) -> Vec<String> {
+    pub fn left_out(&self) -> Vec<Problem> {
         let damaged = self.reader.index().damaged().to_vec();
         damaged.into_iter().chain(self.hidden.clone()).collect()
     }

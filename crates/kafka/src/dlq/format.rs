@@ -8,8 +8,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
+use walpost_core::codes;
 use walpost_core::dlq::admin::{CauseKind, Mark, State};
 use walpost_core::dlq::{Cause, DeadLetter, ParkingKey, Reference, Row};
+use walpost_core::problem::Problem;
+use walpost_core::problem::Reason;
 use walpost_core::protocol::pgoutput::{Cell, Message};
 use walpost_core::record::{Header, Record};
 use walpost_core::table::TableName;
@@ -26,19 +29,29 @@ const FIRST_VERSION: u64 = 1;
 const BASE64: &str = "base64";
 
 /// An error in decoding a value.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum DecodeError {
     /// A newer version of walpost wrote the value.
-    #[error(
-        "[dlq_format_newer] the record has format version {0}, but this walpost supports only up to {FORMAT_VERSION}"
-    )]
     Newer(u64),
     /// The value is not a JSON object. The error omits its content, which may include payload data.
-    #[error("the value is not a JSON object")]
     NotAnObject,
     /// A field is missing or invalid.
-    #[error("field {0} is missing or invalid")]
     Field(&'static str),
+}
+
+impl DecodeError {
+    pub(super) fn reason(&self) -> Reason {
+        match self {
+            Self::Newer(version) => {
+                let what = format!(
+                    "the record has format version {version}, but this walpost supports only up to {FORMAT_VERSION}"
+                );
+                Problem::new(codes::DLQ_FORMAT_NEWER, what).into()
+            }
+            Self::NotAnObject => "the value is not a JSON object".into(),
+            Self::Field(name) => format!("field {name} is missing or invalid").into(),
+        }
+    }
 }
 
 /// A dead letter as first written.
@@ -72,33 +85,6 @@ pub(super) struct MarkRecord {
     pub(super) at: Timestamp,
 }
 
-/// Returns the kind of a cause.
-pub(super) fn cause_kind(cause: &Cause) -> CauseKind {
-    match cause {
-        Cause::Row(_) => CauseKind::Row,
-        Cause::Route(_) => CauseKind::Route,
-        Cause::Parked => CauseKind::Parked,
-    }
-}
-
-/// Returns the reason for a cause, if it has one.
-pub(super) fn reason(cause: &Cause) -> Option<&str> {
-    match cause {
-        Cause::Row(reason) | Cause::Route(reason) => Some(reason),
-        Cause::Parked => None,
-    }
-}
-
-/// Builds a cause from its kind and reason.
-pub(super) fn cause(kind: CauseKind, reason: Option<&str>) -> Cause {
-    let reason = || reason.unwrap_or_default().to_owned();
-    match kind {
-        CauseKind::Row => Cause::Row(reason()),
-        CauseKind::Route => Cause::Route(reason()),
-        CauseKind::Parked => Cause::Parked,
-    }
-}
-
 /// Encodes a dead letter's document.
 pub(super) fn write_document(relay: &str, dead_letter: &DeadLetter, now: Timestamp) -> String {
     let mut fields = Map::new();
@@ -114,8 +100,8 @@ pub(super) fn write_document(relay: &str, dead_letter: &DeadLetter, now: Timesta
     put("schema", dead_letter.table.schema.as_str().into());
     put("table", dead_letter.table.table.as_str().into());
     put("event_id", dead_letter.event_id.as_deref().into());
-    put("cause", cause_kind(&dead_letter.cause).word().into());
-    put("reason", reason(&dead_letter.cause).into());
+    put("cause", dead_letter.cause.kind().word().into());
+    put("reason", dead_letter.cause.stored_reason().into());
     put("attempts", 1.into());
     put("first_at", now.to_rfc3339().into());
     put("last_at", now.to_rfc3339().into());
@@ -198,9 +184,9 @@ pub(super) fn read_document(row: &RowId, bytes: &[u8]) -> Result<Document, Decod
         parking_key: key.map(|key| ParkingKey { table: table.clone(), route, key }),
         table,
         event_id: fields.optional_text("event_id")?.map(str::to_owned),
-        cause: cause(
+        cause: Cause::from_stored(
             word(CauseKind::ALL, CauseKind::word, fields.text("cause")?, "cause")?,
-            fields.optional_text("reason")?,
+            fields.optional_text("reason")?.unwrap_or_default(),
         ),
         record: match fields.0.get("record") {
             None | Some(Value::Null) => None,

@@ -27,6 +27,8 @@ use walpost_core::codes;
 use walpost_core::dlq::admin::{CauseKind, State, Unreadable};
 use walpost_core::dlq::{Conclusion, DeadLetterId, Inventory, Parked, ParkingKey, Request, TableNames};
 use walpost_core::position::Place;
+use walpost_core::problem::Problem;
+use walpost_core::problem::Reason;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{Lifetime, raise};
@@ -102,7 +104,7 @@ pub(crate) struct Index {
     /// The number of open dead letters that failed themselves, as opposed to being parked.
     roots: u64,
     parked_bytes: u64,
-    damaged: Vec<String>,
+    damaged: Vec<Problem>,
     /// For each dead letter that the relay is acting on, the offset of its mark when it was handed out. A mark that is
     /// read later has not been acted on.
     acting: BTreeMap<i64, Option<i64>>,
@@ -185,7 +187,7 @@ impl Index {
     }
 
     /// Returns warnings for the first few damaged records.
-    pub(super) fn damaged(&self) -> &[String] {
+    pub(super) fn damaged(&self) -> &[Problem] {
         &self.damaged
     }
 
@@ -198,7 +200,7 @@ impl Index {
         self.last_record = Some((record.offset, record.hash()));
         match key::read(&self.relay, record.key) {
             None => {}
-            Some(Err(InvalidKey)) => self.report_damaged(record.offset, "the key is not a valid DLQ key"),
+            Some(Err(InvalidKey)) => self.report_damaged(record.offset, &"the key is not a valid DLQ key".into()),
             Some(Ok((row, kind))) => self.apply_own(row, kind, record),
         }
     }
@@ -210,7 +212,7 @@ impl Index {
         }
         let before = self.unlink(&row);
         if let Err((offset, error)) = self.update_entry(row, kind, record) {
-            self.record_decode_error(row, kind, offset, &error.to_string());
+            self.record_decode_error(row, kind, offset, &error.reason());
         }
         let after = self.link(&row);
         if let Some((id, queue)) = after.or(before) {
@@ -219,28 +221,36 @@ impl Index {
         self.summarize(row);
     }
 
-    fn report_damaged(&mut self, offset: i64, reason: &str) {
+    fn report_damaged(&mut self, offset: i64, reason: &Reason) {
         let message = "skipped a damaged record in the DLQ topic";
         let hint = Hint::new("to see the damaged records, run: ").walpost("dlq list");
         let finding = Finding::warning(codes::DLQ_RECORD_SKIPPED, "dead_letter.topic", message, hint);
         raise!(finding.cause(reason), Lifetime::HOUR, offset);
         if self.damaged.len() < MAX_DAMAGE_WARNINGS {
-            self.damaged.push(format!("[dlq_record_skipped] skipped the damaged record at offset {offset}: {reason}"));
+            self.damaged.push(
+                Problem::new(codes::DLQ_RECORD_SKIPPED, format!("skipped the damaged record at offset {offset}"))
+                    .cause(reason),
+            );
         }
     }
 
     /// Records a decode error and keeps what is already known. A decoded document stays valid even if a damaged part
     /// follows it.
-    fn record_decode_error(&mut self, row: RowId, kind: Kind, offset: i64, reason: &str) {
+    fn record_decode_error(&mut self, row: RowId, kind: Kind, offset: i64, reason: &Reason) {
         let entry = self.entries.entry(row).or_default();
         let place = match kind {
             Kind::State => &mut entry.unreadable_state,
             Kind::Part(..) if entry.document.is_none() => &mut entry.unreadable_document,
             Kind::Part(..) | Kind::Mark => return self.report_damaged(offset, reason),
         };
-        warn!(code = "dlq_entry_unreadable", offset, reason, "cannot read one of this relay's dead letters");
+        warn!(
+            code = "dlq_entry_unreadable",
+            offset,
+            reason = reason.to_string(),
+            "cannot read one of this relay's dead letters"
+        );
         let key = key::write(&self.relay, &row, kind);
-        *place = Some(Box::new(Unreadable { id: offset, key, reason: reason.to_owned() }));
+        *place = Some(Box::new(Unreadable { id: offset, key, reason: reason.clone() }));
     }
 
     /// Returns the unreadable dead letters that may be open, in order.
@@ -547,9 +557,9 @@ impl Index {
             }
             // A repeated call, made because the first response was lost, changes nothing.
             Conclusion::Returned(_) if self.state_of(id.0, entry) == State::Waiting => return None,
-            Conclusion::Returned(reason) => {
+            Conclusion::Returned(failed) => {
                 let cause = if current.cause == CauseKind::Parked { CauseKind::Row } else { current.cause };
-                StateRecord { cause, reason: Some(reason.clone()), attempts, marks_done, ..current }
+                StateRecord { cause, reason: failed.stored_reason(), attempts, marks_done, ..current }
             }
         };
         Some((*row, state_record))

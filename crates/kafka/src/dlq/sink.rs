@@ -4,9 +4,11 @@
 
 use std::collections::VecDeque;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
-use walpost_core::problem::hint::command;
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::record::Record;
 
 use super::index::PriorState;
@@ -31,14 +33,16 @@ pub(crate) struct TransactionalDlq {
 ///
 /// The relay aborts and retries the transaction until an operator fixes the topic. In the meantime it loses nothing and
 /// publishes no later events.
-fn transaction_failure(Failure { class, reason }: Failure, topic: &str) -> Failure {
-    let reason = format!("[dlq_write_failed] cannot write a dead letter: {reason}");
+fn transaction_failure(failure: Failure, topic: &str) -> Failure {
+    let class = failure.class;
+    let problem = Problem::new(codes::DLQ_WRITE_FAILED, "cannot write a dead letter").because(failure);
     match class {
-        Class::Row | Class::Route => Failure::new(
-            Class::Sink,
-            format!("{reason}; retrying the whole transaction. To check topic \"{topic}\", run: {}", command("check")),
-        ),
-        Class::Sink | Class::Withdrawn | Class::Configuration => Failure::new(class, reason),
+        Class::Row | Class::Route => {
+            let check = Hint::new(format!("retrying the whole transaction. To check topic \"{topic}\", run: "))
+                .walpost("check");
+            Failure::new(Class::Sink, problem.also(check))
+        }
+        Class::Sink | Class::Withdrawn | Class::Configuration => Failure::new(class, problem),
     }
 }
 
@@ -82,7 +86,8 @@ impl TransactionalDlq {
         let index = self.index.lock();
         if index.get(id).is_none() {
             let reason =
-                format!("[dlq_write_failed] dead letter {} is no longer in the index; retrying the transaction", id.0);
+                Problem::new(codes::DLQ_WRITE_FAILED, format!("dead letter {} is no longer in the index", id.0))
+                    .hint("retrying the transaction");
             return Err(Failure::new(Class::Sink, reason));
         }
         if let Some((row, state_record)) = index.concluded(id, conclusion, now) {
@@ -118,11 +123,12 @@ impl TransactionalDlq {
         let topic = self.topic();
         Failure::new(
             Class::Withdrawn,
-            format!(
-                "[dlq_write_failed] cannot write a dead letter to topic \"{topic}\" because its transaction failed: \
-                 {why}; retrying the whole transaction. To check the topics, run: {}",
-                command("check")
-            ),
+            Problem::new(
+                codes::DLQ_WRITE_FAILED,
+                format!("cannot write a dead letter to topic \"{topic}\" because its transaction failed"),
+            )
+            .cause(why)
+            .hint(Hint::new("retrying the whole transaction. To check the topics, run: ").walpost("check")),
         )
     }
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::{Delivery, Refusal, Sink as _, Ticket};
-use walpost_core::problem::hint::command;
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::record::Record;
 
 use crate::client::run_in_background;
@@ -138,7 +139,7 @@ pub(crate) fn write_failure(failure: Failure, topic: &str) -> Failure {
     match failure.class {
         Class::Row | Class::Route => Failure::new(
             Class::Configuration,
-            format!("{failure}; to check topic \"{topic}\", run: {}", command("check")),
+            Problem::from(failure).also(Hint::new(format!("to check topic \"{topic}\", run: ")).walpost("check")),
         ),
         Class::Sink | Class::Withdrawn | Class::Configuration => failure,
     }

@@ -10,8 +10,7 @@ use crate::settings::token_source::TOKEN_FILE;
 const FILE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) fn read(path: &str) -> Result<Token, TokenError> {
-    let refused =
-        |cause: String| TokenError::Refused(format!("{cause}; check the path, and the program that writes the file"));
+    let refused = |cause: String| TokenError::refused(cause, "check the path, and the program that writes the file");
     let text =
         secret_files::read(path).map_err(|cause| refused(format!("cannot read {TOKEN_FILE} {path}: {cause}")))?;
     let token = Token::parse(text.as_bytes()).map_err(|what| refused(format!("{TOKEN_FILE} {path} holds {what}")))?;

@@ -22,9 +22,10 @@ pub(super) async fn fetch(region: String) -> Result<Token, TokenError> {
         let cause = causes.last().map(ToString::to_string).unwrap_or_default();
         // The SDK lists each provider of the chain on its own line.
         let cause = cause.split_whitespace().collect::<Vec<_>>().join(" ");
-        TokenError::Unavailable(format!(
-            "cannot load AWS credentials ({cause}); give walpost an IAM role, or set AWS_PROFILE or an access key"
-        ))
+        TokenError::unavailable(
+            format!("cannot load AWS credentials ({cause})"),
+            "give walpost an IAM role, or set AWS_PROFILE or an access key",
+        )
     })?;
     let expires_at = UNIX_EPOCH + Duration::from_millis(expiry_ms.unsigned_abs());
     let lifetime = expires_at.duration_since(SystemTime::now()).unwrap_or_default();

@@ -5,7 +5,6 @@
 
 use rdkafka::producer::Producer as _;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::dlq::deferral;
 use walpost_core::port::Delivery;
 
 use super::Producer;
@@ -26,7 +25,7 @@ impl Producer {
         let name = self.counts.name(topic);
         for entry in entries {
             let cause = self.client().context().failure(code, &entry.record.error(code, name).record());
-            let failure = Failure::new(Class::Route, deferral::reason(name, None, &cause.reason));
+            let failure = Failure { class: Class::Route, is_untried: true, ..cause };
             self.deferred.push(Delivery { ticket: entry.ticket, outcome: Err(failure) });
         }
         true

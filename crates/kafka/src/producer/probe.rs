@@ -27,9 +27,9 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
-use walpost_core::problem::text::without_separators;
 
 use crate::client::Client;
 use crate::client::bootstrap::Bootstrap;
@@ -80,7 +80,7 @@ pub(crate) struct Probe {
     /// The topic that an idle producer names.
     idle_topic: Option<Arc<str>>,
     creates_topics: bool,
-    outage: Option<String>,
+    outage: Option<Problem>,
     bootstrap: Bootstrap,
     /// An advertised address that the client could not reach, while no record has been delivered yet.
     unreachable_address: Option<String>,
@@ -104,9 +104,9 @@ impl Probe {
         }
     }
 
-    /// Returns a message with Kafka's address and the last error, if the last probe failed.
-    pub(crate) fn outage(&self) -> Option<&str> {
-        self.outage.as_deref()
+    /// Returns a problem with Kafka's address and the last error, if the last probe failed.
+    pub(crate) fn outage(&self) -> Option<&Problem> {
+        self.outage.as_ref()
     }
 
     /// Remembers the topic of an accepted record.
@@ -213,13 +213,11 @@ impl Probe {
         self.next_at = Instant::now() + RETRY_DELAY;
         let timed_out = || format!("no broker has answered within {} s ({error})", TIMEOUT.as_secs());
         let cause = client.context().last_error().unwrap_or_else(timed_out);
-        let mut unreachable =
-            format!("[kafka_unreachable] Kafka at {} is unreachable: {}", self.servers, without_separators(&cause));
-        if let Some(address) = &self.unreachable_address {
-            unreachable += &format!(" (it advertises {address}); {MISADVERTISED}");
-        } else if let Some(remedy) = client.context().outage_remedy() {
-            unreachable += &format!("; {remedy}");
-        }
+        let unreachable = Problem::new(codes::KAFKA_UNREACHABLE, format!("Kafka at {} is unreachable", self.servers));
+        let unreachable = match &self.unreachable_address {
+            Some(address) => unreachable.cause(format!("{cause} (it advertises {address})")).hint(MISADVERTISED),
+            None => unreachable.cause(&cause).hint(client.context().outage_remedy().unwrap_or_default()),
+        };
         self.outage = Some(client.context().login_failure().unwrap_or(unreachable));
         self.bootstrap.repeat_if_due(client);
         cause

@@ -9,8 +9,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::port::{Refusal, Ticket};
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, raise};
 use walpost_core::record::Record;
@@ -98,7 +99,8 @@ impl Producer {
     /// Returns the number of a record's topic, and registers a new topic.
     fn topic_of(&mut self, record: &Record) -> Result<usize, Failure> {
         let opened = self.pool.first_sender().open_topic(&record.topic);
-        let topic = opened.map_err(|code| classify::failure(code, &undelivered(record)))?;
+        let topic =
+            opened.map_err(|code| classify::failure(code, &undelivered(record), &self.settings.servers_argument()))?;
         if topic == self.counts.len() {
             self.batcher.add_topic();
             self.counts.add_topic(record.topic.clone());
@@ -326,11 +328,9 @@ impl Producer {
         self.client().context().fatal_login_error().unwrap_or_else(|| {
             Failure::new(
                 Class::Withdrawn,
-                format!(
-                    "[record_withdrawn] cannot send a record to topic \"{}\": an earlier record failed; the record \
-                     will be sent again",
-                    record.topic
-                ),
+                Problem::new(codes::RECORD_WITHDRAWN, format!("cannot send a record to topic \"{}\"", record.topic))
+                    .cause("an earlier record failed")
+                    .hint("the record will be sent again"),
             )
         })
     }

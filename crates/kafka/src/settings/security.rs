@@ -73,7 +73,7 @@ impl Settings {
             }
             Some(other) => format!("{other:?} is not a supported mechanism (names are case-sensitive); {remedy}"),
         };
-        Err(SettingError { name: MECHANISM.to_owned(), reason })
+        Err(SettingError { name: MECHANISM.to_owned(), reason: reason.into() })
     }
 }
 

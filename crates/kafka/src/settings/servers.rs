@@ -35,7 +35,7 @@ pub(super) fn strip_protocols(properties: &mut BTreeMap<String, String>) -> Opti
         "the prefix {prefix}:// contradicts security.protocol, which is {configured}; \
          set \"security.protocol\" = \"{other}\", or remove the prefix"
     );
-    Some(SettingError { name: "bootstrap.servers".to_owned(), reason })
+    Some(SettingError { name: "bootstrap.servers".to_owned(), reason: reason.into() })
 }
 
 #[cfg(test)]

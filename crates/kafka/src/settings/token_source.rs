@@ -92,7 +92,7 @@ pub(crate) fn missing_source_message() -> String {
     format!("OAUTHBEARER needs a source of tokens; set {URL}, {TOKEN_FILE} or {TOKEN_COMMAND}")
 }
 
-fn error(name: &str, reason: impl Into<String>) -> SettingError {
+fn error(name: &str, reason: impl Into<walpost_core::problem::Reason>) -> SettingError {
     SettingError { name: name.to_owned(), reason: reason.into() }
 }
 

@@ -99,7 +99,7 @@ impl Parser<'_> {
     }
 
     fn error(&mut self, option: &str, reason: &str) {
-        self.errors.push(SettingError { name: option.to_owned(), reason: reason.to_owned() });
+        self.errors.push(SettingError { name: option.to_owned(), reason: reason.into() });
     }
 }
 

@@ -10,6 +10,9 @@ use rdkafka::config::ClientConfig;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaConfRes;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+
 use super::error::SettingError;
 use super::{KILOBYTES, TIMEOUT, TRANSACTION_TIMEOUT, max_clients, number};
 use crate::settings::properties;
@@ -87,7 +90,7 @@ pub(super) fn validate<'a>(
         };
         match problem {
             None => accepted.push(typed),
-            Some(reason) => errors.push(SettingError { name: typed.to_owned(), reason }),
+            Some(reason) => errors.push(SettingError { name: typed.to_owned(), reason: reason.into() }),
         }
     }
     errors.extend(unused_with_plaintext(&properties, &accepted));
@@ -111,10 +114,10 @@ fn property_error(name: &str, value: &str) -> Option<String> {
         return Some(format!("only Kafka's Java client has this property; {instead}"));
     }
     if name == "bootstrap.servers" && value.trim().is_empty() {
-        return Some("the value is empty; list at least one broker, as in \"kafka-1:9092,kafka-2:9092\"".to_owned());
+        return Some("the value is empty; list at least one broker, as in \"kafka-1:9092,kafka-2:9092\"".into());
     }
     if name == "bootstrap.servers" && super::servers::has_url(value) {
-        return Some("the value is a URL; write host:port, as in \"kafka-1:9092,kafka-2:9092\"".to_owned());
+        return Some("the value is a URL; write host:port, as in \"kafka-1:9092,kafka-2:9092\"".into());
     }
     if name == max_clients::PROPERTY {
         return max_clients::error(value);
@@ -186,7 +189,7 @@ fn unused_with_plaintext(properties: &BTreeMap<String, String>, typed: &[&str]) 
             "the property has no effect, because security.protocol is plaintext, which has no {feature}; set \
              \"security.protocol\" to {instead}, or remove the property"
         );
-        Some(SettingError { name: name.to_owned(), reason })
+        Some(SettingError { name: name.to_owned(), reason: reason.into() })
     };
     typed.iter().filter_map(|name| error_for(name)).collect()
 }
@@ -212,7 +215,7 @@ fn missing_servers_error(properties: &BTreeMap<String, String>, errors: &[Settin
     let is_missing = !properties.contains_key("bootstrap.servers") && !errors.iter().any(is_about_servers);
     is_missing.then(|| SettingError {
         name: "bootstrap.servers".to_owned(),
-        reason: "the property is missing; list at least one broker, as in \"kafka-1:9092,kafka-2:9092\"".to_owned(),
+        reason: "the property is missing; list at least one broker, as in \"kafka-1:9092,kafka-2:9092\"".into(),
     })
 }
 
@@ -225,7 +228,8 @@ pub(super) fn queue_size_error(properties: &BTreeMap<String, String>) -> Option<
         reason: format!(
             "the queue cannot hold a single record of message.max.bytes = {record}; set it to at least {} or remove it",
             record.div_ceil(1024)
-        ),
+        )
+        .into(),
     })
 }
 
@@ -237,47 +241,55 @@ pub(super) fn transaction_timeout_error(timeout: &str) -> Option<SettingError> {
         reason: format!(
             "\"{timeout}\" is too short for a broker to answer; set it to at least {MIN_TRANSACTION_TIMEOUT}, or \
              remove it to use the default of {TRANSACTION_TIMEOUT}"
-        ),
+        )
+        .into(),
     })
 }
 
 /// Returns a warning for each property that is allowed but risky.
-pub(super) fn warnings(properties: &BTreeMap<String, String>) -> Vec<String> {
+pub(super) fn warnings(properties: &BTreeMap<String, String>) -> Vec<Problem> {
     let is_set = |name: &str, harmful: fn(&str) -> bool| properties.get(name).is_some_and(|value| harmful(value));
     let mut warnings = Vec::new();
     if is_set("allow.auto.create.topics", is_true) {
         warnings.push(
-            "[kafka_auto_create_topics] allow.auto.create.topics is on: a wrong topic name creates a topic with the \
-             broker's default partition count and replication factor; create topics explicitly and remove the property"
-                .to_owned(),
+            Problem::new(codes::KAFKA_AUTO_CREATE_TOPICS, "allow.auto.create.topics is on")
+                .cause(
+                    "a wrong topic name creates a topic with the broker's default partition count and replication \
+                        factor",
+                )
+                .hint("create topics explicitly and remove the property"),
         );
     }
     if is_set("partitioner", |value| value == "random") {
         warnings.push(
-            "[kafka_partitioner_differs] the partitioner random ignores keys, so consumers get a key's events out of \
-             order; remove the property"
-                .to_owned(),
+            Problem::new(
+                codes::KAFKA_PARTITIONER_DIFFERS,
+                "the partitioner random ignores keys, so consumers get a key's events out of order",
+            )
+            .hint("remove the property"),
         );
     } else if is_set("partitioner", |value| !value.starts_with("murmur2")) {
         warnings.push(
-            "[kafka_partitioner_differs] partitioner hashes keys differently from Kafka's Java client: a key may go to \
-             a different partition than it did with Debezium or other producers; use the default, murmur2_random, \
-             unless the topic's earlier producer used this partitioner"
-                .to_owned(),
+            Problem::new(
+                codes::KAFKA_PARTITIONER_DIFFERS,
+                "partitioner hashes keys differently from Kafka's Java client",
+            )
+            .cause("a key may go to a different partition than it did with Debezium or other producers")
+            .hint("use the default, murmur2_random, unless the topic's earlier producer used this partitioner"),
         );
     }
     if is_set("enable.ssl.certificate.verification", |value| !is_true(value)) {
         warnings.push(
-            "[kafka_tls_unverified] enable.ssl.certificate.verification is off: anyone on the network path can \
-             impersonate the broker and read the traffic; set ssl.ca.location to the broker's CA instead"
-                .to_owned(),
+            Problem::new(codes::KAFKA_TLS_UNVERIFIED, "enable.ssl.certificate.verification is off")
+                .cause("anyone on the network path can impersonate the broker and read the traffic")
+                .hint("set ssl.ca.location to the broker's CA instead"),
         );
     }
     if is_set("sasl.oauthbearer.token.endpoint.url", |url| url.trim().to_ascii_lowercase().starts_with("http:")) {
         warnings.push(
-            "[kafka_token_endpoint_unencrypted] sasl.oauthbearer.token.endpoint.url has no TLS: anyone on the network \
-             path can read the client secret and the tokens; use an https URL"
-                .to_owned(),
+            Problem::new(codes::KAFKA_TOKEN_ENDPOINT_UNENCRYPTED, "sasl.oauthbearer.token.endpoint.url has no TLS")
+                .cause("anyone on the network path can read the client secret and the tokens")
+                .hint("use an https URL"),
         );
     }
     warnings
@@ -339,7 +351,7 @@ mod tests {
             let errors = errors(&[(name, value)]);
             assert_eq!(errors.len(), 1, "{name}: {errors:?}");
             assert_eq!(errors[0].name, name);
-            assert!(errors[0].reason.contains(fragment), "{name}: {}", errors[0].reason);
+            assert!(errors[0].reason.to_string().contains(fragment), "{name}: {}", errors[0].reason);
         }
     }
 
@@ -373,8 +385,9 @@ mod tests {
             let given = [SERVERS, (name, "x")].into_iter().chain(protocol);
             let errors = Settings::from_properties(given, LIMITS).err().unwrap_or_default();
             assert_eq!(errors.len(), usize::from(is_rejected), "{protocol:?} {name}: {errors:?}");
-            let names =
-                errors.iter().all(|error| error.name == name && error.reason.contains("set \"security.protocol\" to"));
+            let names = errors
+                .iter()
+                .all(|error| error.name == name && error.reason.to_string().contains("set \"security.protocol\" to"));
             assert!(names, "{errors:?}");
         }
     }
@@ -395,7 +408,7 @@ mod tests {
             ),
         ] {
             let errors = errors(&[(name, value)]);
-            assert!(errors[0].reason.contains(reason), "{errors:?}");
+            assert!(errors[0].reason.to_string().contains(reason), "{errors:?}");
         }
     }
 
@@ -404,8 +417,8 @@ mod tests {
         for servers in ["http://kafka:9092", "PLAINTEXT://u:hunter2@kafka:9092", "kafka:9092,https://u:hunter2@k:1"] {
             let errors = Settings::from_properties([("bootstrap.servers", servers)], LIMITS).unwrap_err();
             assert_eq!(errors.len(), 1, "{errors:?}");
-            assert!(errors[0].reason.starts_with("the value is a URL; write host:port"), "{errors:?}");
-            assert!(!errors[0].reason.contains("hunter2"), "{errors:?}");
+            assert!(errors[0].reason.to_string().starts_with("the value is a URL; write host:port"), "{errors:?}");
+            assert!(!errors[0].reason.to_string().contains("hunter2"), "{errors:?}");
         }
     }
 
@@ -422,7 +435,7 @@ mod tests {
         for name in ["bootstrap.servers", "metadata.broker.list"] {
             let found = Settings::from_properties([(name, " ")], LIMITS).unwrap_err();
             assert_eq!(found.len(), 1, "{found:?}");
-            assert!(found[0].reason.contains("empty"));
+            assert!(found[0].reason.to_string().contains("empty"));
         }
     }
 
@@ -442,8 +455,8 @@ mod tests {
         ] {
             let warnings = settings(&[(name, value)]).warnings().to_vec();
             assert_eq!(warnings.len(), 1, "{name}");
-            assert!(warnings[0].contains(name), "{}", warnings[0]);
+            assert!(warnings[0].to_string().contains(name), "{}", warnings[0]);
         }
-        assert!(settings(&[("partitioner", "random")]).warnings()[0].contains("out of order"));
+        assert!(settings(&[("partitioner", "random")]).warnings()[0].to_string().contains("out of order"));
     }
 }

@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::problem::hint::command;
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 
 use crate::client::{Client, classify};
 use crate::internal_topic;
@@ -147,7 +149,9 @@ impl CallError {
         let error = match self {
             Self::Fatal(failure) => return failure,
             Self::TaskFailed => {
-                let reason = "[transaction_failed] the Kafka client exited during a transaction call; retrying";
+                let reason =
+                    Problem::new(codes::TRANSACTION_FAILED, "the Kafka client exited during a transaction call")
+                        .hint("retrying");
                 return Failure::new(Class::Sink, reason);
             }
             Self::Kafka(error) => error,
@@ -156,46 +160,47 @@ impl CallError {
         if is_fence(code) {
             return fenced(id, timeout);
         }
-        let what = match call {
-            Call::Open => {
-                format!("[transaction_begin_failed] cannot begin a transaction with transactional id \"{id}\"")
-            }
-            Call::Commit => {
-                "[transaction_commit_failed] the transaction commit failed or its outcome is unknown".to_owned()
-            }
-            Call::Abort => "[transaction_abort_failed] cannot abort the transaction".to_owned(),
+        let problem = match call {
+            Call::Open => Problem::new(
+                codes::TRANSACTION_BEGIN_FAILED,
+                format!("cannot begin a transaction with transactional id \"{id}\""),
+            ),
+            Call::Commit => Problem::new(
+                codes::TRANSACTION_COMMIT_FAILED,
+                "the transaction commit failed or its outcome is unknown",
+            ),
+            Call::Abort => Problem::new(codes::TRANSACTION_ABORT_FAILED, "cannot abort the transaction"),
+        };
+        let problem = problem.cause(&error);
+        let grant = |access: &str| {
+            let command =
+                format!("kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> {access}");
+            Hint::new("grant access with: ").shell(command)
         };
         let remedy = match code {
-            Code::TransactionalIdAuthorizationFailed => Some(format!(
-                "grant access with: kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> \
-                 --operation Write --operation Describe --transactional-id {id}"
-            )),
-            Code::ClusterAuthorizationFailed => Some(format!(
-                "grant access with: kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> \
-                 --operation IdempotentWrite --cluster"
-            )),
-            Code::InvalidTransactionTimeout => Some(format!(
+            Code::TransactionalIdAuthorizationFailed => {
+                grant(&format!("--operation Write --operation Describe --transactional-id {id}"))
+            }
+            Code::ClusterAuthorizationFailed => grant("--operation IdempotentWrite --cluster"),
+            Code::InvalidTransactionTimeout => Hint::new(format!(
                 "lower transaction.timeout.ms = {} to the brokers' transaction.max.timeout.ms, or raise that limit",
                 timeout.as_millis()
             )),
             Code::UnsupportedFeature | Code::UnsupportedVersion => {
-                Some("use another checkpoint store, because the brokers do not support transactions".to_owned())
+                Hint::new("use another checkpoint store, because the brokers do not support transactions")
             }
-            _ => None,
-        };
-        match remedy {
-            // An operator can restore a revoked ACL without restarting the relay.
-            Some(remedy) if was_allowed && classify::is_non_topic_acl_error(code) => {
-                Failure::new(Class::Sink, format!("{what}: {error}; while walpost retries, {remedy}"))
-            }
-            Some(remedy) => Failure::new(Class::Configuration, format!("{what}: {error}; {remedy}")),
-            None if matches!(call, Call::Open) => {
+            _ if call == Call::Open => {
                 let needs = "transactions need as many running brokers as transaction.state.log.replication.factor and \
                              transaction.state.log.min.isr say. On a single broker, set both to 1";
-                Failure::new(Class::Sink, format!("{what}: {error}; {needs}"))
+                return Failure::new(Class::Sink, problem.hint(needs));
             }
-            None => Failure::new(Class::Sink, format!("{what}: {error}; retrying")),
+            _ => return Failure::new(Class::Sink, problem.hint("retrying")),
+        };
+        // An operator can restore a revoked ACL without restarting the relay.
+        if was_allowed && classify::is_non_topic_acl_error(code) {
+            return Failure::new(Class::Sink, problem.hint(Hint::new("while walpost retries, ").append(remedy)));
         }
+        Failure::new(Class::Configuration, problem.hint(remedy))
     }
 }
 
@@ -203,12 +208,13 @@ impl CallError {
 pub(super) fn fenced(id: &str, timeout: Duration) -> Failure {
     Failure::new(
         Class::Configuration,
-        format!(
-            "[transaction_fenced] Kafka fenced this producer: another instance with the same relay name has taken over \
-             transactional id \"{id}\", or a transaction exceeded transaction.timeout.ms = {}; run only one relay per \
-             name, or raise transaction.timeout.ms",
-            timeout.as_millis()
-        ),
+        Problem::new(codes::TRANSACTION_FENCED, "Kafka fenced this producer")
+            .cause(format!(
+                "another instance with the same relay name has taken over transactional id \"{id}\", or a transaction \
+                 exceeded transaction.timeout.ms = {}",
+                timeout.as_millis()
+            ))
+            .hint("run only one relay per name, or raise transaction.timeout.ms"),
     )
 }
 
@@ -217,15 +223,16 @@ pub(super) fn fenced(id: &str, timeout: Duration) -> Failure {
 ///
 /// If writes have succeeded before (`was_allowed`), the relay retries, because an operator can restore access without a
 /// restart. Otherwise the failure is a configuration error.
-pub(super) fn checkpoint_failure(Failure { class, reason }: Failure, topic: &str, was_allowed: bool) -> Failure {
-    let reason = format!("[checkpoint_write_failed] cannot write the checkpoint: {reason}");
-    let check = format!("check topic \"{topic}\", run: {}", command("check"));
+pub(super) fn checkpoint_failure(failure: Failure, topic: &str, was_allowed: bool) -> Failure {
+    let class = failure.class;
+    let problem = Problem::new(codes::CHECKPOINT_WRITE_FAILED, "cannot write the checkpoint").because(failure);
+    let check = |start: &str| Hint::new(format!("{start} check topic \"{topic}\", run: ")).walpost("check");
     match class {
         Class::Row | Class::Route if was_allowed => {
-            Failure::new(Class::Sink, format!("{reason}; retrying the whole transaction. To {check}"))
+            Failure::new(Class::Sink, problem.also(check("retrying the whole transaction. To")))
         }
-        Class::Row | Class::Route => Failure::new(Class::Configuration, format!("{reason}; to {check}")),
-        Class::Sink | Class::Withdrawn | Class::Configuration => Failure::new(class, reason),
+        Class::Row | Class::Route => Failure::new(Class::Configuration, problem.also(check("to"))),
+        Class::Sink | Class::Withdrawn | Class::Configuration => Failure::new(class, problem),
     }
 }
 
@@ -233,12 +240,16 @@ pub(super) fn checkpoint_failure(Failure { class, reason }: Failure, topic: &str
 pub(super) fn withdrawn_checkpoint(servers: &str, topic: &str, why: &str) -> Failure {
     Failure::new(
         Class::Withdrawn,
-        format!(
-            "[checkpoint_write_failed] cannot write the checkpoint to topic \"{topic}\" because its transaction \
-             failed: {why}; retrying the whole transaction. Check the topics with {}, and if this one lacks an ACL, \
-             run: {}",
-            command("check"),
-            internal_topic::grant_command(servers, topic)
+        Problem::new(
+            codes::CHECKPOINT_WRITE_FAILED,
+            format!("cannot write the checkpoint to topic \"{topic}\" because its transaction failed"),
+        )
+        .cause(why)
+        .hint(
+            Hint::new("retrying the whole transaction. Check the topics with ").walpost("check").text(format!(
+                ", and if this one lacks an ACL, run: {}",
+                internal_topic::grant_command(servers, topic)
+            )),
         ),
     )
 }
@@ -257,7 +268,7 @@ mod tests {
             is_dated_by_row: false,
         };
         let classify_code = if was_allowed { classify::failure_after_delivery } else { classify::failure };
-        checkpoint_failure(classify_code(code, &record), "checkpoints", was_allowed)
+        checkpoint_failure(classify_code(code, &record, "<broker>"), "checkpoints", was_allowed)
     }
 
     #[test]
@@ -278,7 +289,7 @@ mod tests {
                 let failure = failure(code, was_allowed);
                 assert_eq!(failure.class, class, "{code:?} {failure}");
                 for word in ["cannot write the checkpoint", &format!("{code:?}"), "\"checkpoints\"", "walpost check"] {
-                    assert!(failure.reason.contains(word), "{word} in {failure}");
+                    assert!(failure.problem.to_string().contains(word), "{word} in {failure}");
                 }
             }
         }

@@ -15,7 +15,7 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::Class;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
 use walpost_core::record::{Header, Headers, Record};
 use walpost_kafka::{Producer, Settings, check};
@@ -198,7 +198,7 @@ async fn unsendable_record_is_rejected_without_affecting_others() {
             panic!("{name} was accepted")
         };
         assert_eq!(failure.class, Class::Row, "{failure}");
-        assert!(failure.reason.contains(name), "{failure}");
+        assert!(failure.problem.to_string().contains(name), "{failure}");
     }
     producer.sink.publish(Ticket(2), &good).unwrap();
     assert_eq!(delivered(&producer.deliveries(1).await), [2]);
@@ -212,7 +212,7 @@ async fn missing_partition_is_a_row_error() {
     let done = producer.deliveries(1).await;
     let failure = done[0].outcome.as_ref().unwrap_err();
     assert_eq!(failure.class, Class::Row, "{failure}");
-    assert!(failure.reason.contains("no partition 7"), "{failure}");
+    assert!(failure.problem.to_string().contains("no partition 7"), "{failure}");
 }
 
 #[tokio::test]
@@ -243,7 +243,10 @@ async fn classifies_broker_errors_and_recovers_after_reset() {
         let done = producer.deliveries(1).await;
         let failure = done[0].outcome.as_ref().unwrap_err();
         assert_eq!(failure.class, class, "{failure}");
-        assert!(failure.reason.contains("\"orders\"") && !failure.reason.contains("<broker>"), "{failure}");
+        assert!(
+            failure.problem.to_string().contains("\"orders\"") && !failure.problem.to_string().contains("<broker>"),
+            "{failure}"
+        );
         producer.reset().await;
         producer.publish("orders", ticket..ticket + 1).await;
         assert_eq!(delivered(&producer.deliveries(1).await), [ticket], "{error:?}");
@@ -263,7 +266,7 @@ async fn rejected_timestamp_is_a_row_error_only_if_it_comes_from_a_column() {
         assert_eq!(failure.class, class, "{failure}");
         let command = "--entity-name orders --add-config message.timestamp.before.max.ms=";
         for fragment in ["2023-11-14T22:13:20.000000Z", command] {
-            assert!(failure.reason.contains(fragment), "{fragment} in {failure}");
+            assert!(failure.problem.to_string().contains(fragment), "{fragment} in {failure}");
         }
         producer.reset().await;
     }
@@ -413,7 +416,7 @@ async fn missing_topic_is_a_route_error_until_it_exists() {
     let failure = done[0].outcome.as_ref().unwrap_err();
     assert_eq!(failure.class, Class::Route, "{failure}");
     let command = format!("--bootstrap-server {} --create --topic lost", cluster.bootstrap_servers());
-    assert!(failure.reason.contains(&command), "{failure}");
+    assert!(failure.problem.to_string().contains(&command), "{failure}");
     cluster.topic_error("lost", RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR).unwrap();
     producer.reset().await;
     producer.publish("lost", 0..3).await;
@@ -441,7 +444,7 @@ async fn failed_client_creation_is_a_configuration_error() {
     );
     let failure = Producer::new(settings.unwrap()).unwrap_err();
     assert_eq!(failure.class, Class::Configuration);
-    assert!(failure.reason.contains("ssl.ca.location"), "{failure}");
+    assert!(failure.problem.to_string().contains("ssl.ca.location"), "{failure}");
 }
 
 /// Starts a server whose response fails every TLS handshake.

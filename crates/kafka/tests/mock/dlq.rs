@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::Class;
+use walpost_core::dlq::admin::CauseKind;
 use walpost_core::dlq::{Cause, DeadLetter, ParkingKey, Row};
 use walpost_core::port::{DeadLetters, Refusal, Sink, TransactionalSink};
 use walpost_core::table::TableName;
@@ -42,7 +43,7 @@ fn dead_letter(ordinal: u64) -> DeadLetter {
         parking_key: Some(ParkingKey { table: table.clone(), route: None, key: Bytes::from_static(b"key") }),
         table,
         event_id: None,
-        cause: Cause::Row("odd".to_owned()),
+        cause: Cause::from_stored(CauseKind::Row, "odd"),
         record: None,
         row: Row { relation: Bytes::from_static(b"R"), insert: Bytes::from_static(b"I"), reference: None },
     }
@@ -68,7 +69,8 @@ async fn missing_or_forbidden_topic_error_includes_the_command_to_fix_it() {
         assert_eq!(findings.len(), 1, "{findings:?}");
         for fragment in fragments {
             for error in &errors {
-                let remedy = error.remedy().unwrap();
+                assert!(error.needs_operator(), "{error}");
+                let remedy = error.problem().hint.to_string();
                 assert!(remedy.contains(fragment), "{fragment} in {remedy}");
             }
             assert!(findings[0].hint.to_string().contains(fragment), "{fragment} in {findings:?}");
@@ -88,7 +90,7 @@ async fn failed_write_stores_nothing_and_can_be_retried() {
         cluster.request_errors(RDKafkaApiKey::Produce, &[error]);
         let failed = timeout(TIMEOUT, store.write(&[dead_letter(0)])).await.unwrap().unwrap_err();
         assert!(matches!(failed, DlqError::Write(_)), "{failed:?}");
-        assert_eq!(failed.remedy().is_some(), is_final, "{failed}");
+        assert_eq!(failed.needs_operator(), is_final, "{failed}");
         assert!(!is_final || failed.to_string().contains("walpost check"), "{failed}");
     }
     assert_eq!(store.inventory().await.unwrap().entries, 0);
@@ -127,13 +129,12 @@ async fn failed_dead_letter_fails_the_commit_and_the_next_transaction_starts_cle
     for failure in [refused, failure] {
         assert_eq!(failure.class, Class::Sink, "the failure must be retryable: {failure}");
         for fragment in ["[dlq_write_failed]", "topic \"letters\"", "walpost check"] {
-            assert!(failure.reason.contains(fragment), "{fragment} in {failure}");
+            assert!(failure.problem.to_string().contains(fragment), "{fragment} in {failure}");
         }
     }
     timeout(TIMEOUT, sink.reset()).await.unwrap().unwrap();
-    assert!(
-        matches!(sink.write_dead_letter(&dead_letter(0)), Err(Refusal::Failed(failure)) if failure.class == Class::Withdrawn)
-    );
+    assert!(matches!(sink.write_dead_letter(&dead_letter(0)),
+ Err(Refusal::Failed(failure)) if failure.class == Class::Withdrawn));
     timeout(TIMEOUT, sink.open()).await.unwrap().unwrap();
     assert!(sink.write_dead_letter(&dead_letter(0)).unwrap(), "the aborted entry must not count as stored");
     timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap();

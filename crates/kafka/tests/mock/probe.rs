@@ -6,7 +6,7 @@ use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use tokio::time::{Instant, timeout};
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::port::Sink as _;
 use walpost_kafka::{Producer, check};
 
@@ -46,7 +46,10 @@ async fn outage_with_a_pending_record_names_the_address() {
         drive_briefly(&mut harness).await;
     }
     let reason = harness.sink.outage().unwrap();
-    assert!(reason.contains("Kafka") && reason.contains(&cluster.bootstrap_servers()), "{reason}");
+    assert!(
+        reason.to_string().contains("Kafka") && reason.to_string().contains(&cluster.bootstrap_servers()),
+        "{reason}"
+    );
     cluster.broker_up(-1).unwrap();
     assert_eq!(delivered(&harness.deliveries(1).await), [1]);
     assert_eq!(harness.sink.outage(), None);

@@ -176,7 +176,7 @@ async fn fencing_is_reported_as_its_own_error() {
     let failure = timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
     assert!(sink.is_fenced());
     assert_eq!(failure.class, Class::Configuration);
-    assert!(failure.reason.contains("[transaction_fenced]"), "{failure}");
+    assert!(failure.problem.to_string().contains("[transaction_fenced]"), "{failure}");
     let refused = sink.publish(Ticket(9), &record(9));
     assert!(matches!(&refused, Err(Refusal::Failed(reported)) if *reported == failure), "{refused:?}");
     // A reset does not clear the fence. Only opening the sink again does.
@@ -207,7 +207,7 @@ async fn configuration_errors_include_the_remedy() {
         let failure = timeout(TIMEOUT, sink.open()).await.unwrap().unwrap_err();
         assert_eq!(failure.class, Class::Configuration, "{failure}");
         for fragment in expected {
-            assert!(failure.reason.contains(fragment), "{fragment} in {failure}");
+            assert!(failure.problem.to_string().contains(fragment), "{fragment} in {failure}");
         }
     }
 }
@@ -275,7 +275,8 @@ async fn missing_or_forbidden_topic_error_includes_the_command_to_fix_it() {
     ] {
         let mut store = CheckpointTopic::new(settings(&cluster), "relay", topic);
         let error = store.load().await.unwrap_err();
-        let remedy = error.remedy().unwrap();
+        assert!(error.needs_operator(), "{error}");
+        let remedy = error.problem().hint.to_string();
         let findings = walpost_kafka::checkpoint::checkpoint_topic_findings(&store).await;
         assert_eq!(findings.len(), 1, "{findings:?}");
         for fragment in expected {
@@ -327,7 +328,7 @@ async fn rejected_checkpoint_write_fails_only_that_transaction() {
         let failure = failed_commit(&cluster, &mut sink, fail, || ()).await;
         assert!(matches!(failure.class, Class::Sink | Class::Withdrawn), "{error:?}: {failure}");
         for fragment in [CHECKPOINTS, expected] {
-            assert!(failure.reason.contains(fragment), "{fragment} in {failure}");
+            assert!(failure.problem.to_string().contains(fragment), "{fragment} in {failure}");
         }
     }
 }
@@ -352,7 +353,7 @@ async fn checkpoint_topic_that_becomes_unavailable_is_named_and_retried() {
         };
         let failure = failed_commit(&cluster, &mut sink, fail, heal).await;
         assert!(matches!(failure.class, Class::Sink | Class::Withdrawn), "{error:?}: {failure}");
-        assert!(failure.reason.contains(CHECKPOINTS), "{failure}");
+        assert!(failure.problem.to_string().contains(CHECKPOINTS), "{failure}");
     }
 }
 
@@ -376,5 +377,5 @@ async fn forbidden_first_checkpoint_write_is_a_configuration_error() {
     cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED]);
     let failure = timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap_err();
     assert_eq!(failure.class, Class::Configuration, "{failure}");
-    assert!(failure.reason.contains("walpost check"), "{failure}");
+    assert!(failure.problem.to_string().contains("walpost check"), "{failure}");
 }

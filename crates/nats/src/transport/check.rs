@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::util::quoting::shell_word;
 use walpost_sink::{
     ErrorKind, SHORT_RETENTION_SECONDS, SendError, Servers, Subscribers, blocked, closed_route, is_older,
@@ -79,8 +80,9 @@ async fn check_streams(
     for subject in subjects {
         let streams = session.streams_of(subject).await?;
         if streams.is_empty() {
-            let remedy = format!("add it to a stream, or run: {}", create_command(&jetstream.options.servers, subject));
-            findings.push(closed_route(&format!("subject {subject}"), "no stream has it", &remedy));
+            let remedy =
+                Hint::new("add it to a stream, or run: ").shell(create_command(&jetstream.options.servers, subject));
+            findings.push(closed_route(&format!("subject {subject}"), "no stream has it", remedy));
         }
         for stream in streams {
             topics_by_stream.entry(stream).or_default().push(subject);

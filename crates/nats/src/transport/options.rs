@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use async_nats::ConnectOptions;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::options::OptionError;
 use walpost_http::Roots;
 use walpost_sink::{ErrorKind, Exempt, Scheme, SendError, Servers, Values};
@@ -36,7 +38,8 @@ impl Options {
         }
         let is_tls_first = values.text("tls_first") == Some("true");
         if is_tls_first && servers.tls.is_none() {
-            return Err(OptionError::new("tls_first", "[config_conflict] the URL does not use TLS; change its scheme"));
+            let reason = Problem::new(codes::CONFIG_CONFLICT, "the URL does not use TLS").hint("change its scheme");
+            return Err(OptionError::new("tls_first", reason));
         }
         let timeout = Duration::from_millis(values.number("timeout_ms"));
         Ok(Self {
@@ -77,12 +80,16 @@ fn login(values: &Values, servers: &Servers) -> Result<Login, OptionError> {
         (None, None) => Vec::new(),
         // All NATS clients take a URL's user without a password as a token.
         (Some(token), None) if values.text("username").is_none() => vec![Login::Token(token)],
-        _ => return Err(OptionError::new("", "[config_missing_key] set both username and password")),
+        _ => {
+            let reason = Problem::new(codes::CONFIG_MISSING_KEY, "set both username and password");
+            return Err(OptionError::new("", reason));
+        }
     };
     logins.extend(values.text("token").map(|token| Login::Token(token.trim().to_owned())));
     logins.extend(values.text("credentials").map(|text| Login::Credentials(text.to_owned())));
     if logins.len() > 1 {
-        return Err(OptionError::new("", "[config_conflict] set only one of password, token and credentials"));
+        let reason = Problem::new(codes::CONFIG_CONFLICT, "set only one of password, token and credentials");
+        return Err(OptionError::new("", reason));
     }
     Ok(logins.pop().unwrap_or(Login::None))
 }

@@ -107,6 +107,7 @@ fn unix_millis(time: SystemTime) -> i64 {
 }
 
 fn failed(cause: impl fmt::Display) -> SendError {
-    SendError::new(ErrorKind::Temporary, format!("cannot read a stream: {cause}"))
+    SendError::new(ErrorKind::Temporary, "cannot read a stream")
+        .cause(cause)
         .hint("check its leader, and that the user may publish to $JS.API.STREAM.MSG.GET.* and $JS.API.CONSUMER.>")
 }

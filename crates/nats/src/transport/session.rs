@@ -152,7 +152,7 @@ impl Session {
                 refusal(ErrorKind::Rejected, subject, &cause).hint("raise that limit, and restart the relay")
             }
             Unanswered::Lost(cause) => {
-                SendError::new(ErrorKind::Unreachable, format!("the connection to {node} failed: {cause}"))
+                SendError::new(ErrorKind::Unreachable, format!("the connection to {node} failed")).cause(cause)
             }
         }
     }
@@ -175,17 +175,17 @@ impl Notices {
 }
 
 fn connect_error(node: &Node, error: &ConnectError) -> SendError {
-    let mut what = format!("cannot connect to {node}: {error}");
     let (kind, hint) = match error.kind() {
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
-            what = format!("{node} refused the login: {}", error.kind());
-            (ErrorKind::Denied, "set or correct the password, the token or the credentials")
+            return SendError::new(ErrorKind::Denied, format!("{node} refused the login"))
+                .cause(error.kind())
+                .hint("set or correct the password, the token or the credentials");
         }
         // The client reports an untrusted certificate as an I/O error.
-        kind if kind == ConnectErrorKind::Tls || what.contains("invalid peer certificate") => {
+        kind if kind == ConnectErrorKind::Tls || error.to_string().contains("invalid peer certificate") => {
             (ErrorKind::Denied, "check the scheme, the host name and the TLS files")
         }
         _ => (ErrorKind::Unreachable, "check the URL, that the server runs, and any client certificate"),
     };
-    SendError::new(kind, what).hint(hint)
+    SendError::new(kind, format!("cannot connect to {node}")).cause(error).hint(hint)
 }

@@ -7,12 +7,13 @@ mod row_movement;
 mod tables;
 
 pub use bypass::bypasses;
-pub use coverage::{Change, Coverage};
+pub use coverage::Coverage;
 pub(crate) use failover::failover_unsupported;
 pub use failover::{failover, patroni, synchronous_name};
 pub(crate) use tables::heirs;
 pub use tables::{filters, unreferable};
 use walpost_core::codes::{self, Code};
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
@@ -138,8 +139,7 @@ pub(crate) fn no_walsenders(server: &Server) -> Option<Finding> {
 }
 
 pub(crate) fn no_room_for_a_slot(server: &Server) -> Option<Finding> {
-    let (message, remedy) = server.no_room_for_a_slot()?;
-    Some(Finding::parse(codes::SLOTS_EXHAUSTED, "max_replication_slots", &message).also(Hint::parse(remedy)))
+    Some(Finding::of(Severity::Error, "max_replication_slots", server.slots_exhausted()?))
 }
 
 fn capacity(inspection: &Inspection, found: &mut Vec<Finding>) {
@@ -184,11 +184,12 @@ fn role(inspection: &Inspection, found: &mut Vec<Finding>) {
         }
         found.push(finding);
     } else if let Some(error) = &inspection.replication_refused {
-        let remedy = error.remedy().unwrap_or(
-            "connect directly to PostgreSQL, and check that the server and the network allow a second connection",
-        );
+        // The SQL connection works, so the hint for an unreachable server does not fit.
+        let cause = if error.needs_operator() { error.problem() } else { error.problem().without_hint() };
         let message = "cannot open a replication connection";
-        found.push(Finding::error(codes::REPLICATION_REFUSED, "source.url", message, remedy).cause(error.to_string()));
+        let hint = "connect directly to PostgreSQL, and check that the server and the network allow a second \
+                    connection";
+        found.push(Finding::error(codes::REPLICATION_REFUSED, "source.url", message, hint).because(cause));
     }
 }
 
@@ -227,15 +228,29 @@ fn denied(code: Code, name: &str, table: &OwnTable, role: &Role) -> Option<Findi
     Some(Finding::error(code, name, message, Hint::grant_to(&role.name)))
 }
 
+/// Whether the relay has lost its slot. `walpost init` then refuses to run, so a hint must not suggest it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SlotCondition {
+    /// The slot is usable, as far as the caller knows.
+    Usable,
+    /// The slot is missing or invalidated.
+    Lost,
+}
+
 /// Reports an outbox whose rows the stream would silently skip. The relay must then refuse to start, or its position
 /// would advance past those rows.
 ///
 /// If a publication is missing, PostgreSQL 18 only logs a warning and sends nothing. Earlier versions end the stream at
 /// the first row. `missing` lists the outboxes whose tables do not exist.
 #[must_use]
-pub fn unpublished_outbox(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<Finding> {
+pub fn unpublished_outbox(
+    publications: &[Publication],
+    missing: &[TableName],
+    subject: &Subject,
+    slot: SlotCondition,
+) -> Option<Finding> {
     let finding = match first_unpublished(publications, subject)? {
-        Absent::Publication(name) => return Some(no_publication(name, &[], Some(subject))),
+        Absent::Publication(name) => no_publication(name, &[], Some(subject)),
         Absent::Outbox(table) if missing.contains(table) => {
             let message = "the table no longer exists, so its rows would be skipped";
             let remedy =
@@ -243,22 +258,16 @@ pub fn unpublished_outbox(publications: &[Publication], missing: &[TableName], s
                     .walpost("init")
                     .text(", which publishes it");
             Finding::error(codes::OUTBOX_TABLE_MISSING, format!("outbox {table}"), message, remedy)
+                .also(missed_rows_hint())
         }
         Absent::Outbox(table) => {
             let message = "no publication in source.publication publishes inserts under this table's name, so its rows \
                            would be skipped";
-            let mut remedy = publish_hint(table, publications);
-            if let Some(first) = publications.iter().find(|found| Some(&found.name) == subject.publications.first())
-                && !publications.iter().any(|publication| publication.has(table))
-            {
-                let add =
-                    format!("ALTER PUBLICATION {} ADD TABLE {}", quote_identifier(&first.name), quote_table(table));
-                remedy = remedy.also(Hint::new("if the slot is lost too, instead run: ").sql(add));
-            }
+            let remedy = publish_hint(table, publications, subject, slot);
             Finding::error(codes::OUTBOX_NOT_PUBLISHED, format!("outbox {table}"), message, remedy)
         }
     };
-    Some(finding.also(missed_rows_hint()))
+    Some(finding)
 }
 
 /// Only the report of the gap knows which command fits the table, the slot and the destination.
@@ -290,7 +299,7 @@ pub fn unprepared(publications: &[Publication], missing: &[TableName], subject: 
                 codes::OUTBOX_NOT_PUBLISHED,
                 format!("outbox {table}"),
                 message,
-                publish_hint(table, publications),
+                publish_hint(table, publications, subject, SlotCondition::Usable),
             )
         }
     })
@@ -315,16 +324,23 @@ fn first_unpublished<'a>(publications: &[Publication], subject: &'a Subject) -> 
 }
 
 /// Returns the hint for an outbox that none of these publications covers.
-fn publish_hint(outbox: &TableName, publications: &[Publication]) -> Hint {
+fn publish_hint(outbox: &TableName, publications: &[Publication], subject: &Subject, slot: SlotCondition) -> Hint {
     if let Some(publication) = publications.iter().find(|publication| !publication.inserts && publication.has(outbox)) {
         return Hint::new("run: ").sql(publication.publish_inserts_sql());
     }
-    match publications.iter().find(|publication| !publication.via_root && publication.has(outbox)) {
-        Some(by_leaf) => Hint::new("run: ").sql(by_leaf.publish_via_root_sql()),
-        None => Hint::run("init").text(
-            ", which adds it; for a partitioned table, configure the root table and set publish_via_partition_root = \
-             true",
-        ),
+    if let Some(by_leaf) = publications.iter().find(|publication| !publication.via_root && publication.has(outbox)) {
+        return Hint::new("run: ").sql(by_leaf.publish_via_root_sql());
+    }
+    if publications.iter().any(|publication| publication.has(outbox)) {
+        // The table may be a partition, unlogged or a view. Only its own catalog entry shows which.
+        return Hint::new("to see why PostgreSQL does not publish this table, run: ").walpost("check");
+    }
+    match subject.publications.first() {
+        Some(first) if slot == SlotCondition::Lost => {
+            let add = format!("ALTER PUBLICATION {} ADD TABLE {}", quote_identifier(first), quote_table(outbox));
+            Hint::new("run: ").sql(add)
+        }
+        _ => Hint::run("init").text(", which adds it"),
     }
 }
 

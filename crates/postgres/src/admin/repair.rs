@@ -167,8 +167,9 @@ pub async fn lock(session: &Session, slot: &SlotName) -> Result<Result<(), Optio
 /// Returns the process that is repairing the slot.
 pub async fn lock_holder(session: &Session, slot: &SlotName) -> Result<Option<i32>, Error> {
     let holder = format!(
-        "SELECT max(pid) FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1 \
-         AND (classid::int8 << 32) | objid::int8 = {KEY} AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
+        "SELECT max(pid) FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND \
+                          (classid::int8 << 32) | objid::int8 = {KEY} AND database = (SELECT oid FROM pg_database \
+                          WHERE datname = current_database())"
     );
     session.query_value(&holder, &[&slot.as_str()]).await
 }

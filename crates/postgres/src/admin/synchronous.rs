@@ -10,10 +10,9 @@
 
 mod names;
 
-use std::fmt;
-
 use names::StandbyNames;
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 
 use crate::client::error::Error;
@@ -59,15 +58,18 @@ pub struct Conflict {
     others: Vec<u32>,
 }
 
-impl fmt::Display for Conflict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "[synchronous_standby] synchronous_standby_names = {:?} makes walpost (application_name {:?}) a \
-             synchronous database replica, so streaming is paused: while no real one is connected, every commit \
-             waits; {NAME_THE_STANDBYS}",
-            self.setting, self.name
-        )
+impl Conflict {
+    /// Returns why streaming is paused, and the next step.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        let Self { setting, name, .. } = self;
+        let what = format!(
+            "synchronous_standby_names = {setting:?} makes walpost (application_name {name:?}) a synchronous \
+                     database replica, so streaming is paused"
+        );
+        Problem::new(codes::SYNCHRONOUS_STANDBY, what)
+            .cause("while no real one is connected, every commit waits")
+            .hint(NAME_THE_STANDBYS)
     }
 }
 

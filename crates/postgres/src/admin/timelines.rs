@@ -2,6 +2,7 @@
 
 use walpost_core::codes;
 use walpost_core::position::Timeline;
+use walpost_core::problem::Problem;
 use walpost_core::wal::startup::ServerState;
 
 use super::inspect::read_server;
@@ -60,15 +61,9 @@ impl VisibleState {
 /// Returns the error of a role that needs the timeline history, and may not read it.
 #[must_use]
 pub fn history_denied() -> Error {
-    let error = ServerError {
-        sqlstate: Some("WP001".to_owned()),
-        message: format!(
-            "{} the server was promoted, and only a role with REPLICATION can check the relay's progress against the \
-             timeline history",
-            codes::ROLE_LACKS_REPLICATION
-        ),
-        detail: None,
-        hint: Some("Use the relay's role. Only if this is the relay's own role, give it REPLICATION".to_owned()),
-    };
+    let what = "the server was promoted, and only a role with REPLICATION can check the relay's progress against the \
+                timeline history";
+    let hint = "Use the relay's role. Only if this is the relay's own role, give it REPLICATION";
+    let error = ServerError::raised("WP001", Problem::new(codes::ROLE_LACKS_REPLICATION, what).hint(hint));
     Error::Server { phase: Phase::Query, error }
 }

@@ -34,11 +34,14 @@ FROM walpost.checkpoint AS stored WHERE relay = $1";
 macro_rules! upsert {
     ($position:expr, $commit_time:expr, $settled_commit_lsn:expr, $settled_through:expr) => {
         concat!(
-            "INSERT INTO walpost.checkpoint AS stored (relay, format_version, system_identifier, timeline, database, slot,",
+            "INSERT INTO walpost.checkpoint AS stored (relay, format_version, system_identifier, timeline, database, \
+             slot,",
             " position, commit_time, settled_commit_lsn, settled_through, epoch, updated_at)",
-            " VALUES ($1, $2, $3::text::numeric, $4, $5, $6, $7, $8, $9, $10, extract(epoch FROM now())::bigint, now())",
+            " VALUES ($1, $2, $3::text::numeric, $4, $5, $6, $7, $8, $9, $10, extract(epoch FROM now())::bigint, \
+             now())",
             " ON CONFLICT (relay) DO UPDATE SET format_version = excluded.format_version,",
-            " system_identifier = excluded.system_identifier, timeline = excluded.timeline, database = excluded.database,",
+            " system_identifier = excluded.system_identifier, timeline = excluded.timeline, database = \
+             excluded.database,",
             " slot = excluded.slot, position = ",
             $position,
             ", commit_time = ",
@@ -47,7 +50,8 @@ macro_rules! upsert {
             $settled_commit_lsn,
             ", settled_through = ",
             $settled_through,
-            ", epoch = stored.epoch + 1, updated_at = now() WHERE stored.format_version <= excluded.format_version RETURNING epoch"
+            ", epoch = stored.epoch + 1, updated_at = now() WHERE stored.format_version <= excluded.format_version \
+             RETURNING epoch"
         )
     };
 }

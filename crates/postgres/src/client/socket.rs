@@ -88,7 +88,7 @@ pub(crate) async fn connect(
     }
     match settings.tls().mode {
         TlsMode::Disable | TlsMode::Prefer => Ok(Connected::unencrypted(socket, is_loopback)),
-        _ => Err(Error::Tls { reason: "the server does not offer TLS".to_owned() }),
+        _ => Err(Error::tls("the server does not offer TLS")),
     }
 }
 

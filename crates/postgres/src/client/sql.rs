@@ -222,7 +222,8 @@ impl Session {
         Err(Error::Unreachable {
             servers: self.endpoint.to_string(),
             reason: "default_transaction_read_only is on, and target_session_attrs is read-write".to_owned(),
-            remedy: "point source.url at the new primary. To publish the rest of this server's events, remove that parameter",
+            hint: "point source.url at the new primary. To publish the rest of this server's events, remove that \
+                   parameter",
         })
     }
 

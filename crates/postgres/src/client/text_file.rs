@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::text_file::decode;
 
 /// Far above the size of a bundle of all public root certificates.
@@ -26,10 +28,8 @@ fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?.take(MAX_BYTES);
     file.read_to_end(&mut bytes)?;
     if file.limit() == 0 {
-        return Err(io::Error::other(format!(
-            "[file_too_large] the file must be smaller than {} MiB",
-            MAX_BYTES >> 20
-        )));
+        let what = format!("the file must be smaller than {} MiB", MAX_BYTES >> 20);
+        return Err(io::Error::other(Problem::new(codes::FILE_TOO_LARGE, what)));
     }
     Ok(bytes)
 }

@@ -22,6 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_openssl::SslStream;
 
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 
 use self::socket::{Socket, is_close};
 use crate::client::connection::tls_options::{Files, Roots};
@@ -34,8 +35,8 @@ use crate::client::warnings;
 const READ_BUFFER_BYTES: usize = 32 << 10;
 
 /// The reset can overtake the server's alert. A network fault looks the same, so the relay still retries.
-const CLOSED_AFTER_HANDSHAKE: &str = "the server closed the connection right after the TLS handshake, as it does when it \
-    rejects the client certificate in sslcert";
+const CLOSED_AFTER_HANDSHAKE: &str = "the server closed the connection right after the TLS handshake, as it does when \
+                                      it rejects the client certificate in sslcert";
 
 /// The channel binding data of type `tls-server-end-point` (RFC 5929, section 4.1).
 pub(crate) struct CertificateHash(pub(crate) Vec<u8>);
@@ -72,7 +73,7 @@ pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     if let Err(error) = Pin::new(&mut inner).connect().await {
         let result = inner.ssl().verify_result();
         if files.mode.verifies() && result != X509VerifyResult::OK {
-            return Err(Error::Tls { reason: format!("cannot verify the server's certificate: {result}") });
+            return Err(Error::tls(format!("cannot verify the server's certificate: {result}")));
         }
         let error = error.into_io_error().unwrap_or_else(io::Error::other);
         return Err(Error::from_socket(as_socket_error(error), Phase::Connecting));
@@ -91,19 +92,17 @@ impl TlsMode {
 
 /// Checks the host name, and warns where libpq would have refused the certificate.
 fn check_peer(ssl: &SslRef, host: &str, files: &Files) -> Result<(), Error> {
-    let certificate =
-        ssl.peer_certificate().ok_or_else(|| Error::Tls { reason: "the server sent no certificate".to_owned() })?;
+    let certificate = ssl.peer_certificate().ok_or_else(|| Error::tls("the server sent no certificate"))?;
     if files.mode == TlsMode::VerifyFull && !names::matches(&certificate, host) {
         let names = names::all(&certificate);
-        return Err(Error::Tls { reason: format!("the server's certificate is for {names:?}, not for {host:?}") });
+        return Err(Error::tls(format!("the server's certificate is for {names:?}, not for {host:?}")));
     }
     let Roots::File(path) = &files.roots else { return Ok(()) };
     let path = path.display();
     let anchor = ssl.verified_chain().and_then(|chain| chain.iter().next_back());
     if anchor.is_some_and(|anchor| anchor.issuer_name().to_der().ok() != anchor.subject_name().to_der().ok()) {
-        let message =
-            format!("trusting a certificate in {path} that is not a root CA, which psql refuses; add the root");
-        warnings::weak_setting(codes::TLS_PARTIAL_CHAIN, &message);
+        let what = format!("trusting a certificate in {path} that is not a root CA, which psql refuses");
+        warnings::weak_setting(Problem::new(codes::TLS_PARTIAL_CHAIN, what).hint("add the root"));
     }
     Ok(())
 }
@@ -123,7 +122,7 @@ fn system_error(stack: &ErrorStack) -> Option<io::Error> {
 
 #[allow(clippy::needless_pass_by_value, reason = "it is an argument of map_err")]
 fn internal(stack: ErrorStack) -> Error {
-    Error::Tls { reason: openssl_reasons(&stack) }
+    Error::tls(openssl_reasons(&stack))
 }
 
 impl<S> Stream<S> {

@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use walpost_core::codes::Code;
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 
 /// Reports a setting that is ignored, or that weakens each connection.
-pub(crate) fn weak_setting(code: Code, message: &str) {
-    lasting::show_setting(log_once(Finding::warning(code, "source", message, "")), Lifetime::UNLESS_RENEWED);
+pub(crate) fn weak_setting(problem: Problem) {
+    lasting::show_setting(log_once(Finding::of(Severity::Warning, "source", problem)), Lifetime::UNLESS_RENEWED);
 }
 
 /// Like [`weak_setting`], for the replication connection, which stays open.

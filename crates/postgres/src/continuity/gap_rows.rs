@@ -8,6 +8,7 @@ use walpost_core::continuity::{Gap, Leaf};
 
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
+use crate::json_fields::ColumnPath;
 use crate::json_fields::{event_id, expression};
 use crate::retention::proof::Proof;
 use crate::snapshot::Table;
@@ -37,7 +38,12 @@ impl GapRows {
     }
 
     /// Passes the event ID of each row to `visit`.
-    pub async fn visit_ids(&self, session: &Session, id_path: &str, mut visit: impl FnMut(&str)) -> Result<(), Error> {
+    pub async fn visit_ids(
+        &self,
+        session: &Session,
+        id_path: &ColumnPath,
+        mut visit: impl FnMut(&str),
+    ) -> Result<(), Error> {
         let query = format!("SELECT {} {}", event_id(id_path), self.table.source_where([self.condition()]));
         let mut rows = session.stream(&query, &[]).await?;
         while let Some(row) = rows.next().await? {
@@ -61,7 +67,7 @@ impl GapRows {
     }
 
     /// Lets a query select these rows and the later ones of their keys, so that no key ends on an old event.
-    pub fn restrict_to_keys(&self, query: &mut RowQuery, key_path: &str) {
+    pub fn restrict_to_keys(&self, query: &mut RowQuery, key_path: &ColumnPath) {
         let key = format!("format('%s', {})", expression("o.", key_path));
         let source = self.table.source_where([self.condition()]);
         query.conditions.push(xid::is_row_since(self.first_xid));

@@ -18,6 +18,7 @@ use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 use crate::dlq::deferred::unlisted_entries;
+use crate::json_fields::ColumnPath;
 use crate::json_fields::event_id;
 use crate::objects::RelayTable;
 use crate::retention::range::{Ranges, hashed};
@@ -45,7 +46,7 @@ pub struct Lister<'a> {
     /// Its valid period.
     pub period: &'a Period,
     /// The column for the `id` header.
-    pub id_column: &'a str,
+    pub id_column: &'a ColumnPath,
     /// When the facts about the outbox were read.
     pub checked_at: ServerPoint,
     /// No leaf is read after this time.

@@ -17,7 +17,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_core::Stream as _;
 use tokio_postgres::CopyOutStream;
+use walpost_core::codes;
 use walpost_core::dlq::DeadLetter;
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Relation};
 use walpost_core::table::TableName;
 
@@ -48,7 +51,7 @@ pub struct RowReader {
 }
 
 /// The `Insert` message of a dead letter's row, or the reason why the row cannot be replayed.
-pub type Fetched = Result<Bytes, String>;
+pub type Fetched = Result<Bytes, Problem>;
 
 impl RowReader {
     /// Creates a reader for this database.
@@ -63,7 +66,8 @@ impl RowReader {
     /// The database cannot be reached or did not answer in time.
     pub async fn fetch(&mut self, entry: &DeadLetter) -> Result<Fetched, Error> {
         let Some(query) = RowQuery::referenced(entry) else {
-            return Ok(Err("[dlq_key_damaged] cannot read the row key that is stored in the dead letter".to_owned()));
+            let what = "cannot read the row key that is stored in the dead letter";
+            return Ok(Err(Problem::new(codes::DLQ_KEY_DAMAGED, what)));
         };
         let result = self.rows_with_retry(&query.statement).await;
         query.interpret(result, entry)
@@ -79,24 +83,25 @@ impl RowReader {
     pub async fn fetch_current(&mut self, entry: &DeadLetter, id_column: &str) -> Result<Option<Fetched>, Error> {
         let table = &entry.table;
         let Some(query) = RowQuery::current(entry, id_column) else {
-            return Ok(Some(Err(format!(
-                "[dlq_source_row_ambiguous] {table} has no primary key, and the row has no value in \"{id_column}\""
-            ))));
+            let what = format!("{table} has no primary key, and the row has no value in \"{id_column}\"");
+            return Ok(Some(Err(Problem::new(codes::DLQ_SOURCE_ROW_AMBIGUOUS, what))));
         };
         match self.rows_with_retry(&query.statement).await {
             Ok(lines) => Ok(match lines.as_slice() {
                 [] => None,
                 [line] => Some(Ok(snapshot::insert_of_line(query.relation, line))),
                 _ => {
-                    Some(Err(format!("[dlq_source_row_ambiguous] {table} has several rows with this \"{id_column}\"")))
+                    let what = format!("{table} has several rows with this \"{id_column}\"");
+                    Some(Err(Problem::new(codes::DLQ_SOURCE_ROW_AMBIGUOUS, what)))
                 }
             }),
             Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => {
                 let role = quote_identifier(self.connection.with_current_login().user());
                 // `init --grant-to` would not help with a table of a pattern, or one that the file no longer lists.
-                Ok(Some(Err(format!("{error}; run: GRANT SELECT ON {} TO {role}", quote_table(table)))))
+                let grant = format!("GRANT SELECT ON {} TO {role}", quote_table(table));
+                Ok(Some(Err(error.problem().hint(Hint::new("run: ").sql(grant)))))
             }
-            Err(error) if is_refusal(&error) => Ok(Some(Err(error.to_string()))),
+            Err(error) if is_refusal(&error) => Ok(Some(Err(refusal(&error)))),
             Err(source) => Err(Error::Rows { source }),
         }
     }
@@ -170,6 +175,11 @@ fn is_refusal(error: &SqlError) -> bool {
     error.sqlstate().is_some_and(|state| REFUSALS.iter().any(|class| state.starts_with(class)))
 }
 
+/// Leaves out the error's general hint, which is about walpost's own tables.
+fn refusal(error: &SqlError) -> Problem {
+    error.problem().without_hint()
+}
+
 /// The query that reads the outbox row of a dead letter.
 struct RowQuery {
     relation: u32,
@@ -206,22 +216,24 @@ impl RowQuery {
 
     fn interpret(&self, result: Result<Vec<Bytes>, SqlError>, entry: &DeadLetter) -> Result<Fetched, Error> {
         let table = &entry.table;
+        let or_drop = |step: &str| Hint::new(format!("{step}, or drop the dead letter with: ")).walpost("dlq drop");
         Ok(match result {
-            Err(error) if is_refusal(&error) => Err(format!(
-                "[dlq_source_row_unreadable] cannot read the referenced row from {table}: {}",
-                walpost_core::diagnostics::failure::chain(&error)
-            )),
+            Err(error) if is_refusal(&error) => {
+                let what = format!("cannot read the referenced row from {table}");
+                Err(Problem::new(codes::DLQ_SOURCE_ROW_UNREADABLE, what).because(refusal(&error)))
+            }
             Err(error) => return Err(Error::Rows { source: error }),
             Ok(lines) => match lines.as_slice() {
                 [line] => Ok(snapshot::insert_of_line(self.relation, line)),
-                [] => Err(format!(
-                    "[dlq_source_row_missing] the referenced row is no longer in {table}; insert the original row \
-                     again, or drop the dead letter with: walpost dlq drop"
-                )),
-                _ => Err(format!(
-                    "[dlq_source_row_ambiguous] {table} has more than one row with the referenced key; delete all \
-                     but one, or drop the dead letter with: walpost dlq drop"
-                )),
+                [] => {
+                    let what = format!("the referenced row is no longer in {table}");
+                    Err(Problem::new(codes::DLQ_SOURCE_ROW_MISSING, what)
+                        .hint(or_drop("insert the original row again")))
+                }
+                _ => {
+                    let what = format!("{table} has more than one row with the referenced key");
+                    Err(Problem::new(codes::DLQ_SOURCE_ROW_AMBIGUOUS, what).hint(or_drop("delete all but one")))
+                }
             },
         })
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use tokio_postgres::Row as SqlRow;
 use tokio_postgres::types::{FromSql, PgLsn, ToSql};
+use walpost_core::dlq::admin::CauseKind;
 use walpost_core::dlq::{Cause, DeadLetter, DeadLetterId, ParkingKey, Reference, Row};
 use walpost_core::position::{Identity, Place, Timeline};
 use walpost_core::protocol::lsn::Lsn;
@@ -19,11 +20,6 @@ use super::text::Charset;
 use super::{Error, headers, text};
 use crate::client::server_time::ServerTime;
 use crate::client::sql;
-
-/// The values of the column `cause`.
-pub(super) const ROW: &str = "row";
-pub(super) const ROUTE: &str = "route";
-pub(super) const PARKED: &str = "parked";
 
 /// The columns to report if the key does not match its hash. Any one of them may have been changed.
 const KEY_COLUMNS: &str = "key, route, outbox_schema, outbox_table or queue";
@@ -187,11 +183,6 @@ impl<'a> EncodedEntry<'a> {
     fn new(entry: &'a DeadLetter, charset: Charset) -> Result<Self, Error> {
         let text = |bytes: &[u8]| text::write(bytes, charset);
         let parking = entry.parking_key.as_ref();
-        let (cause, reason) = match &entry.cause {
-            Cause::Row(reason) => (ROW, Some(reason)),
-            Cause::Route(reason) => (ROUTE, Some(reason)),
-            Cause::Parked => (PARKED, None),
-        };
         let ordinal = entry.identity.ordinal;
         let mut encoded = Self {
             entry,
@@ -201,8 +192,8 @@ impl<'a> EncodedEntry<'a> {
             route: parking.and_then(|parking| parking.route.as_deref().map(text)),
             key: parking.map(|parking| text(&parking.key)),
             queue: parking.map(queue),
-            cause,
-            reason: reason.map(|reason| text(reason.as_bytes())),
+            cause: entry.cause.kind().word(),
+            reason: entry.cause.stored_reason().map(|reason| text(reason.as_bytes())),
             record: entry.record.as_ref().map(|record| encode_record(record, entry, charset)).unwrap_or_default(),
         };
         encoded.bytes = encoded.length();
@@ -320,7 +311,7 @@ pub(super) fn read_damaged(row: &SqlRow) -> Result<DeadLetter, Error> {
         table: outbox(row)?,
         parking_key: parking_key(row, id).ok().flatten(),
         event_id: None,
-        cause: columns.cause().unwrap_or_else(|_| Cause::Row(String::new())),
+        cause: columns.cause().unwrap_or_else(|_| Cause::from_stored(CauseKind::Row, "")),
         record: None,
         row: Row {
             relation: columns.bytes("relation_message")?,
@@ -378,12 +369,9 @@ impl Columns<'_> {
 
     fn cause(&self) -> Result<Cause, Error> {
         let reason = self.string("reason")?.unwrap_or_default();
-        match field(self.row, "cause")? {
-            ROW => Ok(Cause::Row(reason)),
-            ROUTE => Ok(Cause::Route(reason)),
-            PARKED => Ok(Cause::Parked),
-            _ => Err(self.invalid("cause")),
-        }
+        let word: &str = field(self.row, "cause")?;
+        let kind = CauseKind::ALL.iter().find(|kind| kind.word() == word).ok_or_else(|| self.invalid("cause"))?;
+        Ok(Cause::from_stored(*kind, &reason))
     }
 
     fn record(&self, identity: Identity, outbox_row: &Row) -> Result<Option<Record>, Error> {
@@ -477,7 +465,7 @@ mod tests {
         let Err(error) = Batch::split(&[entry(3, Bytes::from(vec![0; MAX_BYTES + 1]))], Charset::Unicode) else {
             panic!("the entry was accepted")
         };
-        assert!(error.to_string().contains("1000000001 bytes") && error.remedy().is_some(), "{error}");
+        assert!(error.to_string().contains("1000000001 bytes") && error.needs_operator(), "{error}");
     }
 
     #[test]

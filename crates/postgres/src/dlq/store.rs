@@ -14,16 +14,16 @@ use std::time::{Duration, Instant};
 use tokio_postgres::Row;
 use tokio_postgres::types::{PgLsn, ToSql};
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::dlq::TableNames;
-use walpost_core::dlq::admin::FOLLOWS;
+use walpost_core::dlq::admin::{CauseKind, FOLLOWS};
 use walpost_core::dlq::deferral::Deferral;
 use walpost_core::dlq::probes::Probes;
-use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request};
+use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request};
 use walpost_core::port::DeadLetters;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding, raise};
+use walpost_core::problem::{Problem, logged};
 use walpost_core::table::TableName;
 use walpost_core::util::counted::counted;
 
@@ -227,11 +227,13 @@ impl DlqTable {
                 }
             }
             // A single lock timeout is normal.
-            Err(error) if !has_failed_before => tracing::debug!(reason = chain(&error), "cannot purge the DLQ"),
+            Err(error) if !has_failed_before => {
+                tracing::debug!(reason = logged::reason(&error), "cannot purge the DLQ");
+            }
             Err(error) => {
                 let hint = "the relay retries each minute; check the role's DELETE privilege, and pg_locks";
                 let finding = Finding::warning(codes::DLQ_CLEANUP_FAILED, TABLE, "cannot delete expired entries", hint);
-                raise!(finding.cause(chain(&error)), Lifetime::UNLESS_RENEWED);
+                raise!(finding.because(error.problem().without_hint()), Lifetime::UNLESS_RENEWED);
             }
         }
     }
@@ -309,7 +311,7 @@ impl DeadLetters for DlqTable {
         let mut new = BTreeSet::new();
         let mut is_sequence_behind = false;
         for row in self.execute(&statements).await? {
-            self.probes.add(DeadLetterId(field(&row, "id")?), &reason(&row)?);
+            self.probes.add(DeadLetterId(field(&row, "id")?), &cause_for_probes(&row)?);
             if field(&row, "is_new")? {
                 new.insert(row::identity(&row)?);
                 is_sequence_behind |= field::<bool>(&row, "is_before_others")?;
@@ -345,7 +347,7 @@ impl DeadLetters for DlqTable {
             if let Ok(index) = marked.binary_search_by_key(&id, |marked| marked.id) {
                 self.note_leaving(row, &marked[index].letter.cause)?;
             }
-            self.probes.marked(id, &reason(row)?);
+            self.probes.marked(id, &cause_for_probes(row)?);
         }
         Ok(marked)
     }
@@ -366,7 +368,9 @@ impl DeadLetters for DlqTable {
             ids.push(id.0);
             states.push(state_of(outcome));
             reasons.push(match outcome {
-                Conclusion::Returned(reason) => Some(text::write(reason.as_bytes(), charset)),
+                Conclusion::Returned(cause) => {
+                    cause.stored_reason().map(|reason| text::write(reason.as_bytes(), charset))
+                }
                 Conclusion::Sent | Conclusion::Dropped => None,
             });
             let polled = self.polled.get(id);
@@ -468,7 +472,7 @@ fn marked(row: &Row) -> Result<Marked, Error> {
     let id = DeadLetterId(field(row, "id")?);
     let (entry, fetched) = match row::read(row) {
         Ok((_, entry)) => (entry, None),
-        Err(Error::Value { field, .. }) => (row::read_damaged(row)?, Some(Err(damaged_message(id, field)))),
+        Err(Error::Value { field, .. }) => (row::read_damaged(row)?, Some(Err(damaged_entry(id, field)))),
         Err(error) => return Err(error),
     };
     let request = match field(row, "state")? {
@@ -481,18 +485,18 @@ fn marked(row: &Row) -> Result<Marked, Error> {
     Ok(Marked { id, request, letter: entry, fetched })
 }
 
-fn damaged_message(id: DeadLetterId, column: &str) -> String {
-    format!(
-        "[dlq_entry_damaged] the column {column} of the dead letter has an invalid value; correct it in \
-         walpost.dead_letter and replay the entry, or drop it with: walpost dlq drop --id {}",
-        id.0
-    )
+fn damaged_entry(id: DeadLetterId, column: &str) -> Problem {
+    let what = format!("the column {column} of the dead letter has an invalid value");
+    let hint = Hint::new("correct it in walpost.dead_letter and replay the entry, or drop it with: ")
+        .walpost(format!("dlq drop --id {}", id.0));
+    Problem::new(codes::DLQ_ENTRY_DAMAGED, what).hint(hint)
 }
 
-/// Reads an entry's reason, which is empty if it is parked or damaged.
-fn reason(row: &Row) -> Result<String, Error> {
+/// Reads an entry's cause from its reason alone. That shows whether it is deferred, and [`Probes`] ignores all others.
+fn cause_for_probes(row: &Row) -> Result<Cause, Error> {
     let bytes = field::<Option<&str>>(row, "reason")?.and_then(text::read);
-    Ok(String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default())
+    let reason = String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default();
+    Ok(Cause::from_stored(CauseKind::Route, &reason))
 }
 
 /// Reads a count, which is never negative.

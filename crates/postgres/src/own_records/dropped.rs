@@ -18,6 +18,7 @@ use walpost_core::time::Timestamp;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
+use crate::json_fields::ColumnPath;
 use crate::objects::RelayTable;
 use crate::own_records::erased::{hash, hash_sql, is_of_table};
 use crate::snapshot::Table;
@@ -161,7 +162,7 @@ impl Drops {
         session: &Session,
         owner: &Owner,
         table: &Table,
-        id_path: &str,
+        id_path: &ColumnPath,
         time: Option<&str>,
         unchanged_since: i64,
     ) -> Result<Option<Self>, Error> {

@@ -13,6 +13,7 @@ use walpost_core::wal::startup::ServerState;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field, lsn};
+use crate::json_fields::ColumnPath;
 use crate::json_fields::event_id;
 use crate::objects::RelayTable;
 use crate::snapshot::Table;
@@ -156,7 +157,7 @@ async fn identities(
 }
 
 /// Returns the condition that the row `o` was erased, unless the role cannot read `walpost.erased`.
-pub async fn condition(session: &Session, table: &Table, id_column: &str) -> Result<Option<String>, Error> {
+pub async fn condition(session: &Session, table: &Table, id_column: &ColumnPath) -> Result<Option<String>, Error> {
     let hashes = hashes_of(table);
     // The first test saves hashing the IDs of a table that has no erased event.
     let condition = format!("(EXISTS ({hashes}) AND {} IN ({hashes}))", hash_sql(&event_id(id_column)));

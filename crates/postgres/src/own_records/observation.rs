@@ -1,8 +1,8 @@
-//! The members of `observed` in `walpost.publisher`, in which a relay keeps what it has seen, so that a later start or a
-//! command can compare with it.
+//! The members of `observed` in `walpost.publisher`, in which a relay keeps what it has seen, so that a later start or
+//! a command can compare with it.
 //!
-//! The module that owns a member declares it as one [`Observation`], which ties its name to its type. Both are part of a
-//! stored format. The members whose names vary are in [`outbox_records`](super::outbox_records) and
+//! The module that owns a member declares it as one [`Observation`], which ties its name to its type. Both are part of
+//! a stored format. The members whose names vary are in [`outbox_records`](super::outbox_records) and
 //! [`publisher`](super::publisher).
 
 use std::collections::BTreeMap;

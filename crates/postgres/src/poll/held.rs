@@ -3,11 +3,12 @@
 //! Another transaction may have locked a row, or a trigger or constraint may reject its update. Reads leave such a row
 //! out until its outcome is stored. If it was not published, they leave out the other rows of its key too.
 
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::codes;
 use walpost_core::poll::Outcomes;
+use walpost_core::problem::Problem;
 
 use super::PolledTable;
-use super::rejected::{MAX_REJECTED, is_row_error};
+use super::rejected::{MAX_REJECTED, is_row_error, row_problem};
 use super::sql::{LONG_WAIT, SHORT_WAIT, Sql, array, opaque};
 use super::write::{Unstored, Written, all_rows, arrays, parked_rows, sent_rows};
 use crate::client::error::Error;
@@ -16,16 +17,13 @@ use crate::client::sql::Session;
 /// With more locked rows than this, the cause is not in single rows, and the whole write fails.
 const MAX_LOCKED: usize = 10_000;
 
-const MARK_SKIPPED: &str = "[poll_mark_skipped] published rows stay unsent although the relay marked or deleted them; \
-                            correct the trigger or rule on the outbox that skips the change";
-
 /// Why a write has failed as a whole.
 #[derive(Debug)]
 pub enum WriteError {
     /// The statement failed.
     Statement(Error),
-    /// Too many rows cannot be changed. The text is a message with a code.
-    TooManyRows(String),
+    /// Too many rows cannot be changed.
+    TooManyRows(Problem),
 }
 
 /// The outcomes that wait, one row each.
@@ -33,7 +31,7 @@ pub enum WriteError {
 pub struct HeldOutcomes {
     locked: Vec<Outcomes>,
     /// Each with the error of its last write.
-    rejected: Vec<(Outcomes, String)>,
+    rejected: Vec<(Outcomes, Problem)>,
 }
 
 impl HeldOutcomes {
@@ -51,8 +49,8 @@ impl HeldOutcomes {
 
     /// Returns why the first rejected row cannot be changed.
     #[must_use]
-    pub fn rejection(&self) -> Option<&str> {
-        self.rejected.first().map(|(_, reason)| reason.as_str())
+    pub fn rejection(&self) -> Option<&Problem> {
+        self.rejected.first().map(|(_, problem)| problem)
     }
 
     /// Returns all outcomes.
@@ -120,7 +118,7 @@ impl HeldOutcomes {
         Ok((remaining, written))
     }
 
-    /// Runs one write. Returns the error message if a row may have caused it.
+    /// Runs one write. Returns the problem if a row may have caused it.
     async fn attempt(
         &mut self,
         table: &PolledTable,
@@ -128,21 +126,20 @@ impl HeldOutcomes {
         outcomes: &[Outcomes],
         timeouts: &str,
         written: &mut Written,
-    ) -> Result<Option<String>, WriteError> {
+    ) -> Result<Option<Problem>, WriteError> {
         let (stored, mut locked) = match table.store(session, outcomes, !self.locked.is_empty(), timeouts).await {
             Ok(result) => result,
-            Err(Unstored::Skipped) => return Ok(Some(MARK_SKIPPED.to_owned())),
+            Err(Unstored::Skipped) => return Ok(Some(mark_skipped())),
             Err(Unstored::Failed(error)) if is_row_error(&error, &table.sql, session, &table.mark()).await => {
-                return Ok(Some(chain(&error)));
+                return Ok(Some(row_problem(&error)));
             }
             Err(Unstored::Failed(error)) => return Err(WriteError::Statement(error)),
         };
         written.fenced.extend(stored.fenced);
         written.changed.extend(stored.changed);
         if self.locked.len() + locked.len() > MAX_LOCKED {
-            let message =
-                format!("[poll_row_locked] other transactions have locked more than {MAX_LOCKED} unsent rows");
-            return Err(WriteError::TooManyRows(message));
+            let what = format!("other transactions have locked more than {MAX_LOCKED} unsent rows");
+            return Err(WriteError::TooManyRows(Problem::new(codes::POLL_ROW_LOCKED, what)));
         }
         if !locked.is_empty() {
             locked.sort_unstable();
@@ -167,11 +164,14 @@ impl HeldOutcomes {
     }
 }
 
+fn mark_skipped() -> Problem {
+    Problem::new(codes::POLL_MARK_SKIPPED, "published rows stay unsent although the relay marked or deleted them")
+        .hint("correct the trigger or rule on the outbox that skips the change")
+}
+
 /// Returns the outcome of each row on its own.
 fn split(outcomes: &Outcomes) -> Vec<Outcomes> {
-    let mut empty = Outcomes::default();
-    empty.bucket = outcomes.bucket;
-    empty.token = outcomes.token;
+    let empty = Outcomes { bucket: outcomes.bucket, token: outcomes.token, ..Outcomes::default() };
     let mut rows = Vec::new();
     for (id, version) in sent_rows(outcomes) {
         let mut row = empty.clone();

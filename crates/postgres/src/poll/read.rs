@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, sleep};
+use walpost_core::codes;
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::diagnostics::route_error::RouteError;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::poll::{Read, Row, Rows};
 use walpost_core::position::{Identity, NO_TIMELINE};
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Cell, Column, Relation};
 use walpost_core::record::Record;
@@ -73,7 +75,7 @@ pub struct Reader {
     shape: String,
     /// For each value that a record did not preserve, the name of its column.
     lossy: Vec<Arc<str>>,
-    hold_reason: Option<String>,
+    hold_reason: Option<Arc<Problem>>,
     table_oid: Option<u32>,
     server_time: Duration,
     /// When the last full read ended, if it found at most one row.
@@ -239,7 +241,7 @@ impl Reader {
 
     /// Returns why the last read ended a bucket early, if it did: a row's schema is unavailable.
     #[must_use]
-    pub fn hold_reason(&self) -> Option<&str> {
+    pub fn hold_reason(&self) -> Option<&Problem> {
         self.hold_reason.as_deref()
     }
 
@@ -271,7 +273,7 @@ impl Reader {
                     Err(error @ (RouteError::Rejected(_) | RouteError::Filtered)) => break Err(error.into_rejection()),
                     Err(RouteError::Pending(_)) if Instant::now() < until => sleep(SCHEMA_INTERVAL).await,
                     Err(RouteError::Pending(pending)) => {
-                        self.hold_reason.get_or_insert(pending.reason);
+                        self.hold_reason.get_or_insert(pending.problem);
                         rows.rows.truncate(index);
                         rows.has_more = true;
                         return;
@@ -369,9 +371,9 @@ impl Reader {
         let event = Event { identity, commit_time: now, cells: &cells, frame: &frame };
         let record = self.table.outbox.router.route(&mut self.binding, &event)?;
         if self.has_key_unknown_to_sql(row) {
-            let reason = "[json_field_invalid] PostgreSQL cannot read the JSON that holds the key or the route, so the \
-                          row has no order; remove deep nesting, and characters that the database's encoding lacks";
-            return Err(RowError::new(reason).into());
+            let what = "PostgreSQL cannot read the JSON that holds the key or the route, so the row has no order";
+            let hint = "remove deep nesting, and characters that the database's encoding lacks";
+            return Err(RowError::new(Problem::new(codes::JSON_FIELD_INVALID, what).hint(hint)).into());
         }
         self.lossy.extend(self.binding.lossy_columns(&event).cloned());
         Ok(record)

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::{Problem, logged};
 
 use super::sql::{LONG_WAIT, SHORT_WAIT, Sql, array, opaque};
 use crate::client::error::Error;
@@ -24,6 +24,11 @@ pub(super) async fn is_row_error(error: &Error, sql: &Sql, session: &Session, ch
     // With a constant condition, the statement would lock no partition.
     let without_rows = format!("{change} WHERE {} = (SELECT NULL::int8)", sql.columns.id);
     error.sqlstate().is_some() && sql.change_rows(session, &without_rows).await.is_ok()
+}
+
+/// Returns the problem of a row's error. A trigger can raise any SQLSTATE, so the usual hint for it may not fit.
+pub(super) fn row_problem(error: &Error) -> Problem {
+    error.problem().without_hint()
 }
 
 /// A statement that selects rows and updates them.
@@ -96,12 +101,12 @@ impl RejectedRows {
         let selected = selected.iter().map(|row| row.number(0)).collect::<Result<Vec<i64>, _>>()?;
         let mut parts = vec![selected.as_slice()];
         while let Some(part) = parts.pop().filter(|part| !part.is_empty() && self.ids.len() < MAX_REJECTED) {
-            let Some(reason) = rejection(sql, session, &update.change, part).await? else { continue };
+            let Some(problem) = rejection(sql, session, &update.change, part).await? else { continue };
             if let [row] = *part {
                 tracing::warn!(
                     code = "poll_row_rejected",
                     row,
-                    reason,
+                    reason = logged::reason(problem),
                     "PostgreSQL rejects the update of a row; the relay goes on without it, and keeps trying"
                 );
                 self.ids.push(row);
@@ -115,8 +120,8 @@ impl RejectedRows {
     }
 }
 
-/// Applies a change to some rows, and rolls it back. Returns the server's error message, if there is one.
-async fn rejection(sql: &Sql, session: &Session, change: &str, ids: &[i64]) -> Result<Option<String>, Error> {
+/// Applies a change to some rows, and rolls it back. Returns the server's error, if there is one.
+async fn rejection(sql: &Sql, session: &Session, change: &str, ids: &[i64]) -> Result<Option<Problem>, Error> {
     let Sql { table, is_open, columns, .. } = sql;
     let id = &columns.id;
     let ids = opaque(&array(ids.iter().copied()));
@@ -129,7 +134,7 @@ async fn rejection(sql: &Sql, session: &Session, change: &str, ids: &[i64]) -> R
     );
     match session.text_rows(&sql.changing(session, &trial, SHORT_WAIT)).await {
         Ok(_) => Ok(None),
-        Err(error) if is_row_error(&error, sql, session, change).await => Ok(Some(chain(&error))),
+        Err(error) if is_row_error(&error, sql, session, change).await => Ok(Some(row_problem(&error))),
         Err(error) => Err(error),
     }
 }

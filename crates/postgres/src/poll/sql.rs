@@ -98,7 +98,7 @@ impl Sql {
         let value = |name: &str| match router.source(name) {
             // The planner would remove a constant from the statements, and then not match their order with an index.
             Source::Null => format!("nullif({id}, {id})"),
-            _ => json_fields::expression("", &json_fields::column_path(router, name)),
+            _ => json_fields::expression("", &json_fields::ColumnPath::of(router, name)),
         };
         let text = |name: &String| {
             let exists = |column| shape.is_none_or(|shape| shape.kind_of(column).is_some());

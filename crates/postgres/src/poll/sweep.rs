@@ -48,7 +48,7 @@ impl PolledTable {
     /// This needs no lease, because a row that stays parked still blocks the released rows after it. A key whose first
     /// row is locked is skipped, because the next read would only park its other rows again.
     /// `rejected` remembers the rows that cannot be released.
-    pub async fn sweep_except(&self, session: &Session, rejected: &mut RejectedRows) -> Result<Sweep, Error> {
+    pub async fn sweep(&self, session: &Session, rejected: &mut RejectedRows) -> Result<Sweep, Error> {
         let heads = self.heads(session).await?;
         let mut released = 0;
         if let Some(parked_heads) = &heads.parked {

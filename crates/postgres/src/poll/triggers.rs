@@ -16,6 +16,8 @@
 //! - **Use no `%`, `?` or `$`**, which migration tools take for placeholders.
 
 use sha2::{Digest as _, Sha256};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -314,8 +316,8 @@ END",
     fn removal(&self, since: Since) -> String {
         let Sql { table, is_sent, is_open, is_dead, is_new, is_ready, is_timed, may_block, .. } = &self.sql;
         let is_due = self.sql.is_due("clock_timestamp()");
-        let message =
-            format!("[poll_delete_refused] cannot delete a row of {} that walpost has not published", self.table);
+        let what = format!("cannot delete a row of {} that walpost has not published", self.table);
+        let message = Problem::new(codes::POLL_DELETE_REFUSED, what).to_stored();
         let hint = format!(
             "Delete only the rows WHERE {is_sent}. To give up unpublished events, first run: SET {DELETE_UNSENT} = on"
         );

@@ -4,7 +4,6 @@ mod marks;
 
 use std::collections::BTreeSet;
 
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::poll::{Failed, Outcomes};
 
 use super::sql::{LOCK_NOT_AVAILABLE, LONG_WAIT, Sql, array, opaque};
@@ -40,7 +39,8 @@ pub(super) enum Unstored {
 
 impl From<Error> for Unstored {
     fn from(error: Error) -> Self {
-        let is_undone = error.sqlstate() == Some(UNDEFINED_OBJECT) && chain(&error).contains(MARK_UNDONE);
+        let is_undone = error.sqlstate() == Some(UNDEFINED_OBJECT)
+            && matches!(&error, Error::Server { error, .. } if error.message.contains(MARK_UNDONE));
         if is_undone { Self::Skipped } else { Self::Failed(error) }
     }
 }
@@ -211,7 +211,8 @@ impl PolledTable {
         }
         // FOR KEY SHARE keeps other instances from taking the lease meanwhile, but does not block its renewal.
         format!(
-            "SELECT bucket FROM {held} JOIN walpost.lease USING (bucket, token) WHERE outbox = {} FOR KEY SHARE OF lease",
+            "SELECT bucket FROM {held} JOIN walpost.lease USING (bucket, token) WHERE outbox = {} FOR KEY SHARE OF \
+             lease",
             self.sql.name
         )
     }
@@ -223,7 +224,8 @@ impl PolledTable {
         }
         // A trigger that undoes a mark still gives the row a new version, which would be published again and again.
         format!(
-            "SELECT CASE WHEN bool_or(is_open) THEN current_setting('{MARK_UNDONE}')::int8 ELSE count(*) END FROM marked"
+            "SELECT CASE WHEN bool_or(is_open) THEN current_setting('{MARK_UNDONE}')::int8 ELSE count(*) END FROM \
+                 marked"
         )
     }
 
@@ -273,7 +275,7 @@ impl PolledTable {
             self.shape.description.column(&self.options.columns.last_error).map(|column| column.type_modifier);
         let length = modifier.and_then(|modifier| usize::try_from(modifier - 4).ok()).unwrap_or(REASON_CHARACTERS);
         let mut reason = String::new();
-        for character in failed.reason.chars().take(length) {
+        for character in failed.problem.to_stored().chars().take(length) {
             match character {
                 ' '..='~' => reason.push(character),
                 _ => reason.extend(character.escape_default()),

@@ -13,6 +13,7 @@ use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, TO_WRITE, field};
 use crate::dlq::text;
+use crate::json_fields::ColumnPath;
 use crate::objects::{RelayTable, TableAccess};
 use crate::own_records::statistics::Statistics;
 use crate::own_records::{horizon, origin};
@@ -60,7 +61,7 @@ pub async fn other_relays(
     own_slot: &SlotName,
     server: &ServerState,
     table: &Table,
-    id_column: &str,
+    id_column: &ColumnPath,
 ) -> Result<Vec<OtherRelay>, Error> {
     let mut slots = BTreeMap::<String, Option<SlotName>>::new();
     // A relay has no period while it is being repaired.
@@ -84,7 +85,12 @@ pub async fn other_relays(
 
 /// A relay's horizon also passes the rows that it has skipped, for example while its publication was interrupted. Only
 /// its ranges show those.
-async fn has_not_missed(session: &Session, relay: &str, table: &Table, id_column: &str) -> Result<String, Error> {
+async fn has_not_missed(
+    session: &Session,
+    relay: &str,
+    table: &Table,
+    id_column: &ColumnPath,
+) -> Result<String, Error> {
     let mut ranges = Ranges::default();
     for range in stored_ranges(session, relay).await?.iter().flatten().filter(|range| range.outbox == table.id) {
         ranges.add(range, false);

@@ -28,6 +28,7 @@ use super::range::Ranges;
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::Session;
+use crate::json_fields::ColumnPath;
 use crate::row_state::StateSql;
 use crate::snapshot::local_time::latest_until;
 use crate::snapshot::{Table, Time};
@@ -70,7 +71,7 @@ impl Proof {
         records: &Records,
         outbox: &OutboxFacts,
         table: &Table,
-        id_column: &str,
+        id_column: &ColumnPath,
         zone: Option<&str>,
     ) -> Result<Self, Error> {
         let stored = records.ranges_in_scope(outbox);
@@ -86,7 +87,7 @@ impl Proof {
         period: Option<&Period>,
         outbox: &OutboxFacts,
         table: &Table,
-        id_column: &str,
+        id_column: &ColumnPath,
         zone: Option<&str>,
     ) -> Result<Self, Error> {
         let mut ranges = Ranges::default();

@@ -14,6 +14,7 @@ use crate::bounds::Bounds;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Results, Session, field};
+use crate::json_fields::ColumnPath;
 use crate::own_records::history::deletes::PRUNE_LOCK;
 use crate::row_state::StateSql;
 use crate::snapshot::Table;
@@ -29,7 +30,7 @@ pub struct Criteria {
     /// The relay has confirmed every transaction that is older than this one.
     pub horizon: u32,
     /// The column for the `id` header.
-    pub id_column: String,
+    pub id_column: ColumnPath,
     /// The distinct event IDs of the table's open dead letters, with an empty one for NULL.
     pub dead_letters: Vec<String>,
 }

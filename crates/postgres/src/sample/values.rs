@@ -6,6 +6,7 @@ use super::TIME_LIMITS;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::Session;
+use crate::json_fields::ColumnPath;
 use crate::json_fields::expression;
 
 const MAX_VALUES: usize = 30;
@@ -15,8 +16,8 @@ const MAX_VALUES: usize = 30;
 pub struct ValueSearch<'a> {
     /// The table.
     pub table: &'a TableName,
-    /// The [path](crate::json_fields::column_path) of the value.
-    pub path: &'a str,
+    /// Where the value is.
+    pub path: &'a ColumnPath,
     /// The most pages to read.
     pub pages: u32,
 }

@@ -15,7 +15,8 @@ mod wal_tests;
 
 use walpost_core::codes;
 use walpost_core::codes::Code;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
@@ -54,8 +55,8 @@ pub struct Plan {
 /// A difference from the recommended setup, which setup reports but does not change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// The description of the difference. It starts with its code.
-    pub message: String,
+    /// What differs.
+    pub problem: Problem,
     /// The statement that would remove it, if there is one.
     pub sql: Option<String>,
     /// The same change as walpost makes it, so that a relay does not take it for a gap.

@@ -27,12 +27,13 @@ pub fn dry_run(plan: &Plan) -> String {
     if plan.finds_all_set_up() {
         script += &comment("the database is already set up");
     }
-    for Difference { message, sql, change } in &plan.differences {
+    for Difference { problem, sql, change } in &plan.differences {
+        let message = problem.to_string();
         script += &match change {
             Some(change) => {
-                of_difference(message, None) + &comment(&format!("left unchanged; to change it, {}", change.hint()))
+                of_difference(&message, None) + &comment(&format!("left unchanged; to change it, {}", change.hint()))
             }
-            None => of_difference(message, sql.as_deref()),
+            None => of_difference(&message, sql.as_deref()),
         };
     }
     for finding in &plan.findings {

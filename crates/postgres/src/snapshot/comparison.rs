@@ -4,6 +4,7 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::Session;
 use crate::json_fields;
+use crate::json_fields::ColumnPath;
 
 /// How to compare a column with a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +30,7 @@ impl Comparison {
     }
 
     /// Returns the condition on the row `o`.
-    pub(crate) fn condition(self, path: &str, value: &str) -> String {
+    pub(crate) fn condition(self, path: &ColumnPath, value: &str) -> String {
         let expression = json_fields::expression("o.", path);
         let literal = quote_literal(value);
         match self {

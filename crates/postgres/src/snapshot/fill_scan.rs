@@ -30,6 +30,7 @@ use super::{Table, Time, micros};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::Session;
+use crate::json_fields::{ColumnPath, expression};
 use crate::xid;
 
 /// The earliest time that a row gets, in microseconds since 2000. The time becomes an LSN, which must be after the
@@ -81,7 +82,7 @@ pub struct FillColumns {
     /// The event ID.
     pub id: Option<String>,
     /// The key.
-    pub key: Option<String>,
+    pub key: Option<ColumnPath>,
     /// The time column.
     pub time: Option<String>,
     /// The time zone of a time column that has none.
@@ -252,21 +253,24 @@ impl FillTable {
             conditions.push(format!(
                 "{} AND (hashtext({}::text) & {HASH_MASK}) = ANY ({})",
                 is_about_since(&column_time, Timestamp::from_postgres_micros(*since)),
-                optional(self.columns.key.as_ref()),
+                self.key(),
                 quote_literal(hashes)
             ));
         }
         conditions.join(" OR ")
     }
 
+    fn key(&self) -> String {
+        self.columns.key.as_ref().map_or_else(|| optional(None), |path| expression("o.", path))
+    }
+
     /// Returns the query for one row with a [`FillScan`].
     fn summary(&self, source: &str) -> String {
         let FillStart { since, horizon, selects_by_time, tracks_commits } = self.start;
         let columns = &self.columns;
-        let [id, key, serial, clock, reference] =
-            [&columns.id, &columns.key, &columns.serial, &columns.clock, &columns.reference]
-                .map(Option::as_ref)
-                .map(optional);
+        let key = self.key();
+        let [id, serial, clock, reference] =
+            [&columns.id, &columns.serial, &columns.clock, &columns.reference].map(Option::as_ref).map(optional);
         let is_dropped = columns.is_dropped.as_deref().unwrap_or("false");
         let is_erased = columns.is_erased.as_deref().unwrap_or("false");
         let is_backfilled = columns.is_backfilled.as_deref().unwrap_or("true");
@@ -406,7 +410,7 @@ fn optional(name: Option<&String>) -> String {
 }
 
 fn column(name: &str) -> String {
-    crate::json_fields::expression("o.", name)
+    format!("o.{}", crate::client::identifier::quote_identifier(name))
 }
 
 #[cfg(test)]

@@ -15,7 +15,8 @@ use crate::bounds::Bounds;
 use crate::client::error::{Error, Phase};
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{Session, field};
-use crate::json_fields::{self, event_id};
+use crate::json_fields::ColumnPath;
+use crate::json_fields::event_id;
 use crate::row_state::StateSql;
 use crate::xid;
 
@@ -106,7 +107,7 @@ pub struct RowQuery {
     pub table: Table,
     /// Up to two values to sort by. A row's place in the table breaks the remaining ties.
     pub order: Vec<Order>,
-    id_path: String,
+    id_path: ColumnPath,
     zone: Option<String>,
     pub(crate) conditions: Vec<String>,
     /// What the table shows about each row.
@@ -116,7 +117,7 @@ pub struct RowQuery {
 impl RowQuery {
     /// Selects all rows, and takes them to be settled. `zone` is that of the time column, if it has none itself.
     #[must_use]
-    pub fn new(table: Table, id_path: String, zone: Option<String>) -> Self {
+    pub fn new(table: Table, id_path: ColumnPath, zone: Option<String>) -> Self {
         Self { table, order: Vec::new(), id_path, zone, conditions: Vec::new(), state: StateSql::all(Reason::Settled) }
     }
 
@@ -155,14 +156,19 @@ impl RowQuery {
 
     /// Selects only the rows in which a column, or a path into one, has one of these texts. Returns whether an index
     /// finds them.
-    pub async fn restrict_to_values(&mut self, session: &Session, path: &str, values: &[&str]) -> Result<bool, Error> {
+    pub async fn restrict_to_values(
+        &mut self,
+        session: &Session,
+        path: &ColumnPath,
+        values: &[&str],
+    ) -> Result<bool, Error> {
         const COLUMN: &str = "
             SELECT format_type(atttypid, NULL) AS type_name, EXISTS (
                 SELECT FROM pg_index WHERE indrelid = attrelid AND indkey[0] = attnum AND indisvalid AND indpred IS NULL
             ) AS is_indexed
             FROM pg_attribute WHERE attrelid = $1 AND attname::text = $2";
-        let columns = match json_fields::is_column(path) {
-            true => session.query_prepared(COLUMN, &[&self.table.id, &path]).await?,
+        let columns = match path.is_column() {
+            true => session.query_prepared(COLUMN, &[&self.table.id, &path.column]).await?,
             false => Vec::new(),
         };
         let mut comparisons = vec![Comparison::AsText; values.len()];

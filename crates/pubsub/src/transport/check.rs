@@ -4,7 +4,7 @@ use futures_util::{StreamExt as _, stream};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_sink::{
@@ -176,7 +176,7 @@ async fn of_topic(api: &Api, name: &str) -> Result<Vec<Finding>, SendError> {
     let options = &*api.options;
     if !is_topic(name) {
         let error = format!("the topic {name:?} cannot exist, because {TOPIC_RULE}");
-        return Ok(vec![closed_route(SUBJECT, &error, "give the outbox another topic")]);
+        return Ok(vec![closed_route(SUBJECT, &error, "give the outbox another topic").of_topic(name)]);
     }
     let resource = options.resource(name);
     let topic = api.get::<Topic>(&resource).await?;
@@ -190,7 +190,7 @@ async fn of_topic(api: &Api, name: &str) -> Result<Vec<Finding>, SendError> {
         Ok(true) => {}
         Ok(false) => {
             let error = format!("walpost may not publish to the topic {name}, or it does not exist");
-            return Ok(vec![closed_route(SUBJECT, &error, allow_publishing(options, name))]);
+            return Ok(vec![closed_route(SUBJECT, &error, allow_publishing(options, name)).of_topic(name)]);
         }
         // An emulator has no permissions.
         Err(_) if options.is_emulator() => {}
@@ -214,7 +214,7 @@ fn closure(options: &Options, topic: &str, refusal: &Refusal) -> Option<Finding>
     if kind != ErrorKind::RouteClosed || refusal.is_missing_permission() {
         return None;
     }
-    Some(Finding::of(Severity::Error, SUBJECT, message))
+    Some(Finding::of(Severity::Error, SUBJECT, message).of_topic(topic))
 }
 
 /// Returns the note about a read that Pub/Sub has refused.

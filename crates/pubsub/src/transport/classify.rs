@@ -53,7 +53,8 @@ impl Refusal {
             ("NOT_FOUND", _) => (ErrorKind::RouteClosed, create_topic(options, topic)),
             ("PERMISSION_DENIED", _) => (ErrorKind::RouteClosed, allow_publishing(options, topic)),
             ("FAILED_PRECONDITION", _) => closed(
-                "check the project's billing, the topic's encryption key, and that its storage policy allows the region",
+                "check the project's billing, the topic's encryption key, and that its storage policy allows \
+                        the region",
             ),
             ("RESOURCE_EXHAUSTED", _) => (
                 ErrorKind::Throttled(self.retry_after.unwrap_or_default()),
@@ -168,7 +169,7 @@ pub(super) fn transport(options: &Options, error: &Error) -> SendError {
         }
         _ => return error.into(),
     };
-    SendError::new(kind, format!("a request to {} failed: {}", options.origin(), chain(error))).hint(hint)
+    SendError::new(kind, format!("a request to {} failed", options.origin())).cause(chain(error)).hint(hint)
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::options::OptionError;
 use walpost_google::{Login, Service};
 use walpost_http::oauth::Endpoint;
@@ -41,8 +43,8 @@ impl Options {
             let keys_for_google = TLS_KEYS.iter().map(|key| key.name).chain(["credentials_file"]);
             for key in keys_for_google {
                 if values.text(key).is_some() {
-                    let reason = "[config_conflict] an endpoint with http:// is an emulator, which gets neither TLS nor \
-                                  a token; write https://, or remove this key";
+                    let what = "an endpoint with http:// is an emulator, which gets neither TLS nor a token";
+                    let reason = Problem::new(codes::CONFIG_CONFLICT, what).hint("write https://, or remove this key");
                     return Err(OptionError::new(key, reason));
                 }
             }
@@ -90,8 +92,9 @@ fn endpoint(values: &Values, emulator: Option<&str>) -> Result<Uri, OptionError>
         return parse_origin(&url).ok_or_else(|| OptionError::new("endpoint", reason));
     }
     let Some(region) = region else {
-        let reason = "[config_missing_key] Pub/Sub keeps the order of a key only within one region; add \
-                      region = \"europe-west1\", or the region that is nearest to the relay";
+        let what = "Pub/Sub keeps the order of a key only within one region";
+        let reason = Problem::new(codes::CONFIG_MISSING_KEY, what)
+            .hint("add region = \"europe-west1\", or the region that is nearest to the relay");
         return Err(OptionError::new("region", reason));
     };
     let url = format!("https://{region}-pubsub.googleapis.com");

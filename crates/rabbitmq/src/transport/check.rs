@@ -8,6 +8,7 @@ use amq_protocol::protocol::exchange::{AMQPMethod, Declare};
 use amq_protocol::types::ShortString;
 use serde_json::Value;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_http::Uri;
 use walpost_sink::{SendError, blocked, closed_route, is_loopback, unsafe_setting, untested};
 
@@ -35,8 +36,9 @@ pub(super) async fn findings(broker: &Broker, topics: &[String]) -> Result<Vec<F
         if !exchange.is_empty() && is_missing(broker, &exchange).await? {
             let create = declare::exchange(options, &exchange);
             let bind = declare::queue(options, &exchange, None);
-            let remedy = format!("correct sink.rabbitmq.exchange, or create it with a queue: {create} && {bind}");
-            findings.push(closed_route(&format!("exchange {exchange:?}"), "it does not exist", &remedy));
+            let remedy = Hint::new("correct sink.rabbitmq.exchange, or create it with a queue: ")
+                .shell(format!("{create} && {bind}"));
+            findings.push(closed_route(&format!("exchange {exchange:?}"), "it does not exist", remedy));
             routes.retain(|(other, _)| *other != exchange);
         }
     }
@@ -97,8 +99,8 @@ async fn check_routes(
             let key =
                 routing_key.as_ref().map_or("any routing key".to_owned(), |key| format!("the routing key {key:?}"));
             let bind = declare::queue(options, exchange, routing_key.as_deref());
-            let remedy = format!("give the exchange an alternate exchange, or bind a queue: {bind}");
-            findings.push(closed_route(&format!("exchange {exchange:?}"), &format!("no queue takes {key}"), &remedy));
+            let remedy = Hint::new("give the exchange an alternate exchange, or bind a queue: ").shell(bind);
+            findings.push(closed_route(&format!("exchange {exchange:?}"), &format!("no queue takes {key}"), remedy));
         }
         queues.extend(reached.into_iter().map(|queue| (queue, routing_key.clone())));
     }

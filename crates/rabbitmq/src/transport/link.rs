@@ -103,5 +103,5 @@ impl Shared {
 }
 
 pub(super) fn lost(node: &Node, cause: &dyn fmt::Display) -> SendError {
-    SendError::new(ErrorKind::Unreachable, format!("the connection to {node} failed: {cause}"))
+    SendError::new(ErrorKind::Unreachable, format!("the connection to {node} failed")).cause(cause)
 }

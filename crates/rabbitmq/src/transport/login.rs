@@ -113,5 +113,5 @@ fn refusal(node: &Node, close: &Close) -> SendError {
         _ => return lost(node, &close.reply_text),
     };
     let cause = close.reply_text.as_str().trim_end_matches('.');
-    SendError::new(ErrorKind::Denied, format!("{node} refused the login: {cause}")).hint(hint)
+    SendError::new(ErrorKind::Denied, format!("{node} refused the login")).cause(cause).hint(hint)
 }

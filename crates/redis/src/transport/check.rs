@@ -31,7 +31,7 @@ pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec
         match check_key(streams, &name, &subject).await {
             Ok(finding) => findings.extend(finding),
             Err(SendError { kind: ErrorKind::RouteClosed, message }) => {
-                findings.push(closed_route(&subject, &message.what, message.hint));
+                findings.push(closed_route(&subject, &message.message_with_cause(), message.hint));
             }
             Err(error) => findings.push(unchecked(&subject, error)?),
         }
@@ -47,7 +47,8 @@ pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec
             Ok(link) if link.is_primary => {}
             Ok(link) => findings.extend(check_server(&link).await?),
             Err(error) => {
-                let warning = format!("the relay could not follow a failover to it: {}", error.message.what);
+                let warning =
+                    format!("the relay could not follow a failover to it: {}", error.message.message_with_cause());
                 findings.push(unsafe_setting(&format!("server {node}"), &warning, "start it, or correct its users"));
             }
         }
@@ -70,7 +71,11 @@ fn unchecked(subject: &str, error: SendError) -> Result<Finding, SendError> {
     if error.kind != ErrorKind::Denied {
         return Err(error);
     }
-    Ok(unsafe_setting(subject, &format!("cannot check it: {}", error.message.what), "allow that command"))
+    Ok(unsafe_setting(
+        subject,
+        &format!("cannot check it: {}", error.message.message_with_cause()),
+        "allow that command",
+    ))
 }
 
 async fn check_key(streams: &Streams, name: &str, subject: &str) -> Result<Option<Finding>, SendError> {

@@ -28,7 +28,7 @@ impl From<Failure> for SendError {
 }
 
 pub(super) fn lost(node: &Node, cause: &dyn fmt::Display) -> SendError {
-    SendError::new(ErrorKind::Unreachable, format!("the connection to {node} failed: {cause}"))
+    SendError::new(ErrorKind::Unreachable, format!("the connection to {node} failed")).cause(cause)
 }
 
 /// Converts a reply. The client's own conversion error is not used, because it quotes the reply.

@@ -263,8 +263,8 @@ fn trim_hint(options: &Options) -> Hint {
     if options.max_length > 0 {
         commands.push(format!("{XTRIM} MAXLEN {}", options.max_length));
     }
-    let text = "raise maxmemory. The relay trims only the streams that it has written since it connected, so for each of \
-                its others, take sink.redis.url and run: ";
+    let text = "raise maxmemory. The relay trims only the streams that it has written since it connected, so for each \
+                of its others, take sink.redis.url and run: ";
     Hint::new(text).shell(commands.join(" && "))
 }
 
@@ -279,7 +279,8 @@ fn outcome(link: &Link, jobs: &[Job], value: Value) -> Result<(), Failure> {
         if is_full && link.options.trims() {
             message.hint = trim_hint(&link.options);
         }
-        message.what = format!("cannot append to {}: {}", jobs[0].stream_name(&link.options), message.what);
+        message.cause = Some(Box::new(message.message_with_cause().into()));
+        message.what = format!("cannot append to {}", jobs[0].stream_name(&link.options));
     }
     outcome
 }

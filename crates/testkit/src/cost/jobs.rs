@@ -140,7 +140,8 @@ impl Metered {
         // The relay's first checks must count at every size.
         std::thread::sleep(Duration::from_secs(2));
         relay.stop(LIMIT)?;
-        Ok(Some(self.final_counts()? - before).filter(|_| has_logged))
+        let counts = self.final_counts()? - before;
+        Ok(has_logged.then_some(counts))
     }
 
     fn expect_rows(&self, expected: u32) -> Result<(), Error> {

@@ -3,11 +3,13 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::delivery::attempts::RetryLimit;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket, TransactionalSink, Window};
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 use walpost_core::util::backoff::Backoff;
 #[cfg(feature = "kafka")]
@@ -121,7 +123,9 @@ impl SelectedSink {
             settings::Sink::Stdout => Stdout::of_this_process(settings.limits()).map(Self::Stdout),
             settings::Sink::Null => Ok(Self::Null(Null::default())),
             settings::Sink::Destination(destination) => {
-                let built = destination.build().map_err(|error| Failure::new(Class::Configuration, error.reason))?;
+                let built = destination
+                    .build()
+                    .map_err(|error| Failure::new(Class::Configuration, error.reason.or_code(codes::SINK_REFUSED)))?;
                 let mut sink = KeyOrdered::new(
                     built,
                     destination.reload(),
@@ -246,7 +250,7 @@ impl Sink for SelectedSink {
         each!(self, sink => sink.fatal_error())
     }
 
-    fn outage(&self) -> Option<&str> {
+    fn outage(&self) -> Option<&Problem> {
         each!(self, sink => sink.outage())
     }
 
@@ -256,12 +260,14 @@ impl Sink for SelectedSink {
 }
 
 fn no_transactions() -> Failure {
-    let reason = "[config_conflict] this sink cannot store a checkpoint; choose another checkpoint.store";
+    let reason = Problem::new(codes::CONFIG_CONFLICT, "this sink cannot store a checkpoint")
+        .hint("choose another checkpoint.store");
     Failure::new(Class::Configuration, reason)
 }
 
 fn dlq_not_supported() -> Failure {
-    let reason = "[dlq_not_supported] this sink cannot store dead letters; choose another dead_letter.store";
+    let reason = Problem::new(codes::DLQ_NOT_SUPPORTED, "this sink cannot store dead letters")
+        .hint("choose another dead_letter.store");
     Failure::new(Class::Configuration, reason)
 }
 

@@ -14,8 +14,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket, Window};
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 
 use super::line;
@@ -331,19 +333,21 @@ fn should_retry(error: &io::Error, shared: &Shared) -> bool {
 }
 
 fn withdrawn() -> Failure {
-    Failure::new(Class::Withdrawn, "[record_withdrawn] the line was withdrawn before it was written")
+    Failure::new(
+        Class::Withdrawn,
+        Problem::new(codes::RECORD_WITHDRAWN, "the line was withdrawn before it was written"),
+    )
 }
 
 fn failure(error: &io::Error) -> Failure {
     let problem = match error.kind() {
-        ErrorKind::BrokenPipe => {
-            "[output_closed] the reader closed standard output; restart walpost with a reader that keeps the pipe open"
-                .to_owned()
-        }
-        _ => format!("[output_failed] cannot write to standard output: {error}; fix the cause and restart walpost"),
+        ErrorKind::BrokenPipe => Problem::new(codes::OUTPUT_CLOSED, "the reader closed standard output")
+            .hint("restart walpost with a reader that keeps the pipe open (it resumes from its checkpoint)"),
+        _ => Problem::new(codes::OUTPUT_FAILED, "cannot write to standard output")
+            .cause(error)
+            .hint("fix the cause and restart walpost (it resumes from its checkpoint)"),
     };
-    let reason = format!("{problem} (it resumes from its checkpoint)");
-    Failure::new(Class::Configuration, reason)
+    Failure::new(Class::Configuration, problem)
 }
 
 #[cfg(test)]

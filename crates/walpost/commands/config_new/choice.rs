@@ -1,12 +1,14 @@
 //! Finds the outbox table among the tables of the database.
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::discovery::{self, Listed};
 use walpost_postgres::admin::inspect::{self, OutboxSubject, Table};
 use walpost_postgres::client::sql::Session;
 
+use super::guess;
 use super::library::Library;
-use super::{guess, usage};
 use crate::config::table_name;
 use crate::exit::CommandError;
 use crate::hint;
@@ -18,7 +20,8 @@ const NOT_OUTBOXES: [&str; 3] = ["inbox", "received", "archive"];
 
 /// Parses the value of `--table`. A name without a schema is in the first of the URL's `schemas`.
 pub(super) fn parse(name: &str, schemas: &[String]) -> Result<TableName, CommandError> {
-    let parsed = table_name::parse(name).map_err(|reason| usage(format!("--table is invalid: {reason}")))?;
+    let parsed = table_name::parse(name)
+        .map_err(|reason| CommandError::usage(Problem::new(codes::USAGE, "--table is invalid").cause(reason)))?;
     match schemas.first() {
         Some(schema) if !parsed.has_schema => Ok(TableName { schema: schema.clone(), ..parsed.name }),
         _ => Ok(parsed.name),
@@ -49,7 +52,8 @@ pub(super) async fn find(
     }
     let nearest = inspected.nearest.as_deref().map(hint::quoted);
     let hint = nearest.map_or("correct --table".to_owned(), |nearest| format!("did you mean {nearest}?"));
-    Err(usage(format!("[outbox_table_missing] the table {name} does not exist; {hint}")).into())
+    let problem = Problem::new(codes::OUTBOX_TABLE_MISSING, format!("the table {name} does not exist"));
+    Err(CommandError::usage(problem.hint(hint)).into())
 }
 
 /// Returns a table's name as the value of `--table` in a shell.
@@ -80,10 +84,10 @@ fn choose(all: &[Listed]) -> Result<Option<TableName>, CommandError> {
         [] => Ok(None),
         several => {
             let names: Vec<String> = several.iter().take(5).copied().map(argument).collect();
-            Err(usage(format!(
-                "cannot choose the outbox: several tables look like one; add --table with a name such as {}",
-                names.join(" or ")
-            )))
+            let problem = Problem::new(codes::USAGE, "cannot choose the outbox")
+                .cause("several tables look like one")
+                .hint(format!("add --table with a name such as {}", names.join(" or ")));
+            Err(CommandError::usage(problem))
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use walpost_core::codes;
 use walpost_core::dlq::admin::{Filter, Listed};
-use walpost_core::problem::hint::Hint;
+use walpost_core::problem::Problem;
 use walpost_core::rows::Reason;
 
 use super::PAGE;
@@ -11,7 +11,7 @@ use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::operations::rows::dead_letters::reason_of;
 
 /// Returns a warning if the filter selects a deferred event.
-pub(super) async fn drop_warning(admin: &AnyDlqAdmin, filter: &Filter) -> Result<Option<Hint>, Error> {
+pub(super) async fn drop_warning(admin: &AnyDlqAdmin, filter: &Filter) -> Result<Option<Problem>, Error> {
     let mut search = filter.clone();
     // A search by reason reads few entries. It must not replace the user's own, or shift what `--limit` counts.
     if search.reason.is_none() && search.limit.is_none() {
@@ -23,8 +23,6 @@ pub(super) async fn drop_warning(admin: &AnyDlqAdmin, filter: &Filter) -> Result
         return Ok(None);
     }
     // The warning offers no way to cancel the drop, because a running relay carries it out within about a second.
-    Ok(Some(Hint::new(
-        "[dlq_drops_deferred] the selection includes deferred events, which have not failed and would go out by \
-         themselves; to select only the failed ones, use --state failed",
-    )))
+    let what = "the selection includes deferred events, which have not failed and would go out by themselves";
+    Ok(Some(Problem::new(codes::DLQ_DROPS_DEFERRED, what).hint("to select only the failed ones, use --state failed")))
 }

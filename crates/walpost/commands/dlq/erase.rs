@@ -9,9 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use walpost_core::codes;
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, Mark, Selection, State};
-use walpost_core::dlq::deferral::UNLISTED_PREFIX;
+use walpost_core::dlq::deferral::Deferred;
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::pgoutput::Message;
 use walpost_core::router::adoption::Adoption;
 use walpost_core::router::outbox;
@@ -23,18 +26,18 @@ use walpost_postgres::own_records::erased;
 use walpost_postgres::set_up::{self, Batch, Caller, Facts, Need, Wanted};
 
 use super::too_late::{self, POLL_INTERVAL, RelayWatch};
-use super::{audit, poll, printable};
+use super::{audit, poll, print_warnings, printable, printable_problem};
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::commands::counted;
 use crate::config::settings::DlqStoreKind;
 use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::hint::{command, quoted};
+use crate::hint::quoted;
+use crate::operations::error::SetupError;
 use crate::operations::history::{Audit, Entry, operator_name};
 use crate::operations::setting_up::polled::Polled;
-
-use crate::operations::error::SetupError;
+use crate::output;
 use crate::progress;
 
 /// An ID that no dead letter has, because a filter without IDs matches all.
@@ -71,7 +74,7 @@ pub(crate) async fn erase(settings: Settings, options: Erase) -> Outcome {
 
 async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), CommandError> {
     let mut admin = AnyDlqAdmin::open(settings).await?;
-    admin.warnings().iter().for_each(|warning| complain!("{}", printable(warning)));
+    print_warnings(&admin);
     let has_all_keys = reject_unknown_keys(&admin, options).await;
     let mut entries = admin.all(&options.filter()).await?;
     read_own_routes(settings, &mut admin, &mut entries).await;
@@ -118,14 +121,11 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     if open == 0 {
         return Ok(());
     }
-    let cause = why_open(settings, &admin, &filter, &later).await?;
-    let message = format!(
-        "[dlq_erase_incomplete] {} remained after {:?}: {cause}, and then run: {}",
-        counted(open, "open dead letter"),
-        options.wait,
-        options.command()
-    );
-    Err(CommandError::with_message(Exit::Unreachable, message))
+    let (cause, step) = why_open(settings, &admin, &filter, &later).await?;
+    let what = format!("{} remained after {:?}", counted(open, "open dead letter"), options.wait);
+    let hint = Hint::new(format!("{step}, and then run: ")).walpost(options.arguments());
+    let problem = Problem::new(codes::DLQ_ERASE_INCOMPLETE, what).cause(cause).hint(hint);
+    Err(CommandError::new(Exit::Unreachable, problem))
 }
 
 /// Returns why some of these entries are still open, and the next step.
@@ -134,16 +134,16 @@ async fn why_open(
     admin: &AnyDlqAdmin,
     filter: &Filter,
     entries: &[Listed],
-) -> Result<&'static str, CommandError> {
+) -> Result<(&'static str, &'static str), CommandError> {
     let relay = RelayWatch::open(settings).await;
     if !relay.may_be_running().await {
-        return Ok("only a running relay can drop an open one, and the marks stay until it does; start the relay");
+        return Ok(("only a running relay can drop an open one, and the marks stay until it does", "start the relay"));
     }
     let reached = relay.within_reach(admin, filter).await?;
     if entries.iter().any(|entry| reached.contains(&entry.id)) {
-        return Ok("it may be too late, because the relay may be retrying a replay; restart it to end its retries");
+        return Ok(("it may be too late, because the relay may be retrying a replay", "restart it to end its retries"));
     }
-    Ok("they will not be sent, but are parked behind a dead letter of another route; replay or drop that one")
+    Ok(("they will not be sent, but are parked behind a dead letter of another route", "replay or drop that one"))
 }
 
 /// Gives each parked entry the route of its row, because it is listed with that of the dead letter that it follows.
@@ -173,12 +173,10 @@ async fn record(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &[Listed]
         batch.apply(&sql).await?;
     }
     if !RelayTable::Erased.is_usable(&sql).await? {
-        let message = format!(
-            "[support_table_missing] nothing was erased: the role cannot write walpost.erased, without which the \
-             events could be published later; {}",
-            crate::operations::setting_up::support::remedy(&sql).await?
-        );
-        return Err(CommandError::with_message(Exit::SourceRefused, message).into());
+        let cause = "the role cannot write walpost.erased, without which the events could be published later";
+        let hint = crate::operations::setting_up::support::remedy(&sql).await?;
+        let problem = Problem::new(codes::SUPPORT_TABLE_MISSING, "nothing was erased").cause(cause).hint(hint);
+        return Err(CommandError::refusal(problem).into());
     }
     let system = VisibleState::read(&sql, connection).await?.server.system;
     let mut outboxes = Vec::new();
@@ -204,36 +202,39 @@ fn reject_unknown_outbox(settings: &Settings, options: &Erase) -> Result<(), Com
         settings.pattern_of(table).is_some() || settings.all_outboxes().iter().any(|outbox| outbox.table == *table)
     };
     let Some(table) = options.outbox.as_ref().filter(|table| !is_configured(table)) else { return Ok(()) };
-    let message = format!(
-        "[outbox_not_configured] {table} is not a configured outbox, so nothing was erased; choose from: {}",
-        settings.outbox_names()
-    );
-    Err(CommandError::usage(printable(&message)))
+    let what = format!("{table} is not a configured outbox, so nothing was erased");
+    let hint = format!("choose from: {}", settings.outbox_names());
+    let problem = Problem::new(codes::OUTBOX_NOT_CONFIGURED, what).hint(hint);
+    Err(CommandError::usage(printable_problem(problem)))
 }
 
 /// An instance whose file lacks a table cannot read a key that is a JSON field.
 async fn reject_unknown_keys(admin: &AnyDlqAdmin, options: &Erase) -> Result<(), CommandError> {
-    let reason = Some(UNLISTED_PREFIX.to_owned());
-    let unlisted = Filter { key: None, reason, states: State::OPEN.to_vec(), ..options.filter() };
+    // A search by the code reads only the deferred rows.
+    let reason = Some(codes::ROW_DEFERRED.to_string());
+    let deferred = Filter { key: None, reason, states: State::OPEN.to_vec(), ..options.filter() };
     let mut tables = BTreeSet::new();
-    admin.visit(&unlisted, |entry| tables.extend(entry.key.is_none().then_some(entry.outbox))).await?;
+    let keep = |entry: Listed| {
+        if entry.key.is_none() && matches!(entry.deferred(), Some(Deferred::Unlisted { .. })) {
+            tables.insert(entry.outbox);
+        }
+    };
+    admin.visit(&deferred, keep).await?;
     let Some(table) = tables.first() else { return Ok(()) };
-    let message = format!(
-        "[dlq_erase_incomplete] deferred rows of {table} may have this key: the active instance cannot read their \
-         keys, because its file lacks the table; find them by their event IDs, and drop them with: {}",
-        command("dlq drop --id")
-    );
-    Err(CommandError::with_message(Exit::CheckpointRefused, printable(&message)))
+    let what = format!("deferred rows of {table} may have this key");
+    let cause = "the active instance cannot read their keys, because its file lacks the table";
+    let hint = Hint::new("find them by their event IDs, and drop them with: ").walpost("dlq drop --id");
+    let problem = Problem::new(codes::DLQ_ERASE_INCOMPLETE, what).cause(cause).hint(hint);
+    Err(CommandError::new(Exit::CheckpointRefused, printable_problem(problem)))
 }
 
 fn reject_incomplete(admin: &AnyDlqAdmin) -> Result<(), CommandError> {
     if admin.is_incomplete() {
-        let message = format!(
-            "[dlq_erase_incomplete] more dead letters may have this key: part of the DLQ is unreadable or not \
-             visible yet; for details, run: {}",
-            command("dlq list")
-        );
-        return Err(CommandError::with_message(Exit::CheckpointRefused, message));
+        let what = "more dead letters may have this key";
+        let cause = "part of the DLQ is unreadable or not visible yet";
+        let hint = Hint::new("for details, run: ").walpost("dlq list");
+        let problem = Problem::new(codes::DLQ_ERASE_INCOMPLETE, what).cause(cause).hint(hint);
+        return Err(CommandError::new(Exit::CheckpointRefused, problem));
     }
     Ok(())
 }
@@ -281,13 +282,11 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
     history.end_recorded(failed + parked == 0 && deleted.is_in_time()).await;
     deleted.reject_late()?;
     if failed + parked > 0 {
-        let message = format!(
-            "[dlq_erase_incomplete] cannot erase {}: they failed or were parked during the deletion, or a trigger or \
-             row security policy kept them; to try again, run: {}",
-            counted(failed + parked, "row"),
-            options.command()
-        );
-        return Err(CommandError::with_message(Exit::Unreachable, message).into());
+        let what = format!("cannot erase {}", counted(failed + parked, "row"));
+        let cause = "they failed or were parked during the deletion, or a trigger or row security policy kept them";
+        let hint = Hint::new("to try again, run: ").walpost(options.arguments());
+        let problem = Problem::new(codes::DLQ_ERASE_INCOMPLETE, what).cause(cause).hint(hint);
+        return Err(CommandError::new(Exit::Unreachable, problem).into());
     }
     Ok(())
 }
@@ -308,7 +307,8 @@ impl Erase {
         let routes: BTreeSet<Option<&str>> = routes.collect();
         if !routes.is_empty() && !routes.iter().any(|route| self.has_route(*route)) {
             let routes: Vec<String> = routes.iter().map(|route| quoted(route.unwrap_or("NULL"))).collect();
-            report!("warning: [dlq_no_match] --route matches nothing; the key has these routes: {}", routes.join(", "));
+            let what = format!("--route matches nothing; the key has these routes: {}", routes.join(", "));
+            output::report_warning(Problem::new(codes::DLQ_NO_MATCH, what));
         }
     }
 
@@ -322,12 +322,12 @@ impl Erase {
         Filter { ids, ..self.filter() }
     }
 
-    /// Returns the command line that repeats this erasure.
-    fn command(&self) -> String {
+    /// Returns the arguments of the command that repeats this erasure.
+    fn arguments(&self) -> String {
         let outbox = self.outbox.as_ref().map(|outbox| format!(" --outbox {}", quoted(&outbox.to_string())));
         let route = self.route.as_ref().map(|route| format!(" --route {}", quoted(route)));
         let narrowing: String = outbox.into_iter().chain(route).collect();
-        command(&format!("dlq erase --key {}{narrowing} --yes", quoted(&self.key)))
+        format!("dlq erase --key {}{narrowing} --yes", quoted(&self.key))
     }
 }
 
@@ -350,10 +350,8 @@ impl Matches {
             report!("  {}: {}", printable(&format!("{outbox}{route}")), counts.join(", "));
         }
         if self.0.len() > 1 {
-            report!(
-                "warning: [dlq_erase_ambiguous] the key may mean something else in each of these; to erase only one, \
-                 add --route or --outbox"
-            );
+            let warning = Problem::new(codes::DLQ_ERASE_AMBIGUOUS, "the key may mean something else in each of these");
+            output::report_warning(warning.hint("to erase only one, add --route or --outbox"));
         }
     }
 }

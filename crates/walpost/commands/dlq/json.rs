@@ -108,12 +108,12 @@ pub(super) struct UnreadableEntry<'a> {
     /// The key of the record in the DLQ topic.
     record_key: &'a str,
     /// Why the record cannot be decoded.
-    reason: &'a str,
+    reason: String,
 }
 
 impl<'a> UnreadableEntry<'a> {
     pub(super) fn new(entry: &'a Unreadable) -> Self {
-        Self { id: entry.id, state: "unreadable", record_key: &entry.key, reason: &entry.reason }
+        Self { id: entry.id, state: "unreadable", record_key: &entry.key, reason: entry.reason.to_string() }
     }
 }
 
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn keys_are_sorted_and_terminal_controls_are_escaped() {
-        let entry = Unreadable { id: 7, key: "a\u{202e}".to_owned(), reason: "damaged".to_owned() };
+        let entry = Unreadable { id: 7, key: "a\u{202e}".to_owned(), reason: "damaged".into() };
         assert_eq!(
             line(&UnreadableEntry::new(&entry)),
             r#"{"id":7,"reason":"damaged","record_key":"a\u202e","state":"unreadable"}"#

@@ -18,6 +18,7 @@ use walpost_postgres::poll::{Blocking, PolledTable};
 use walpost_postgres::retention::other_relays;
 
 use super::masking::Masking;
+use super::reason::ShownReason;
 use super::table::{EntryTable, Line};
 use super::too_late::{MAX_WAIT, POLL_INTERVAL};
 use super::{Dlq, DlqFormat, Marking, audit, json, printable, show, summarize};
@@ -25,7 +26,6 @@ use crate::backends::dlq::drop_owner;
 use crate::commands::counted;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::history::{self, Audit};
 use crate::operations::rows::dead_letters::reason_of_polled;
@@ -64,7 +64,7 @@ impl Deleted {
                 .cause(format!("the relay has begun an attempt, which has not ended within {MAX_WAIT:?}"))
                 .hint("stop all instances, and run this command again")
         };
-        Err(CommandError::because(Exit::Findings, failure))
+        Err(CommandError::new(Exit::Findings, failure))
     }
 }
 
@@ -167,8 +167,9 @@ pub(super) async fn dlq(
             require_wal(polled.settings, "--topic")?;
         }
         if (filter.since.is_some() || filter.until.is_some()) && !admin.table.has_time() {
-            let message = "[time_column_needed] --since and --until need a time column; set outbox.time_column";
-            return Err(CommandError::usage(message).into());
+            let what = "--since and --until need a time column";
+            let problem = Problem::new(codes::TIME_COLUMN_NEEDED, what).hint("set outbox.time_column");
+            return Err(CommandError::usage(problem).into());
         }
     }
     match action {
@@ -260,18 +261,14 @@ impl Admin<'_> {
         let drops = *mark == Mark::Drop;
         let count = if drops { failed + parked } else { failed };
         if *mark == Mark::ReplayChanged && count > 0 && keeps_order(self.settings.poll()) {
-            report!("{}", super::CHANGED_ORDER);
+            output::report(super::changed_order().to_line());
         }
         if count == 0 {
-            let parked = if parked > 0 {
-                "; a parked row follows once the failed row before it is replayed or dropped"
-            } else {
-                ""
-            };
-            output::report(
-                Hint::new(format!("[dlq_no_match] no failed row matches{parked}; to list the rows, run: "))
-                    .walpost("dlq list"),
-            );
+            let mut no_match = Problem::new(codes::DLQ_NO_MATCH, "no failed row matches");
+            if parked > 0 {
+                no_match = no_match.hint("a parked row follows once the failed row before it is replayed or dropped");
+            }
+            output::report(no_match.also(Hint::new("to list the rows, run: ").walpost("dlq list")).to_line());
         } else if !is_meant {
             match drops {
                 true => report!("would delete {} without publishing:", counted(count, "row")),
@@ -313,11 +310,10 @@ impl Admin<'_> {
     async fn find(&self, ids: &[i64]) -> Result<Vec<Blocking>, SetupError> {
         let found = self.table.blocking(&self.sql, &Filter { ids: ids.to_vec(), ..Filter::default() }).await?;
         let Some(id) = ids.iter().find(|id| found.iter().all(|row| row.id != **id)) else { return Ok(found) };
-        let list = command("dlq list");
-        let message = format!(
-            "[dlq_entry_not_found] no failed, retrying or parked row has the ID {id}; to list them, run: {list}"
-        );
-        Err(CommandError::usage(message).into())
+        let what = format!("no failed, retrying or parked row has the ID {id}");
+        let hint = Hint::new("to list them, run: ").walpost("dlq list");
+        let problem = Problem::new(codes::DLQ_ENTRY_NOT_FOUND, what).hint(hint);
+        Err(CommandError::usage(problem).into())
     }
 
     fn print(&self, rows: &[Blocking]) {
@@ -330,11 +326,17 @@ impl Admin<'_> {
             attempts: row.attempts,
             outbox,
             key: row.key.as_deref(),
-            reason: row.reason.as_deref(),
+            reason: self.shown_reason(row),
         });
         if !rows.is_empty() {
             EntryTable::new().lines_of(lines).iter().for_each(|line| say!("{line}"));
         }
+    }
+
+    fn shown_reason(&self, row: &Blocking) -> ShownReason {
+        let Some(stored) = &row.reason else { return ShownReason::of_cause(&row.cause) };
+        let topic = self.table.outbox().router.topic_of(row.route.as_deref().map(str::as_bytes));
+        ShownReason::of_stored(self.settings, row.id, topic.as_deref(), stored)
     }
 
     fn entry<'a>(&self, row: &'a Blocking) -> Entry<'a> {

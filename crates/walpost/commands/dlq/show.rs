@@ -7,7 +7,9 @@ use walpost_core::protocol::pgoutput::{Cell, Message};
 use walpost_core::record::Record;
 use walpost_core::router::own_headers::TYPE_HEADER;
 
-use super::table::{age, printable, printable_line};
+use super::reason::ShownReason;
+use super::table::{age, printable};
+use crate::config::Settings;
 use crate::operations::rows::dead_letters::name_of;
 
 /// The maximum number of payload bytes to print.
@@ -17,8 +19,8 @@ const PAYLOAD_BYTES: usize = 2 << 10;
 const VALUE_BYTES: usize = 200;
 
 /// Returns the lines that describe the dead letter, its record and its row.
-pub(super) fn lines(listed: &Listed, entry: &DeadLetter) -> Vec<Hint> {
-    let mut lines = metadata_lines(listed);
+pub(super) fn lines(settings: &Settings, listed: &Listed, entry: &DeadLetter) -> Vec<Hint> {
+    let mut lines = metadata_lines(settings, listed);
     if let Some(record) = &entry.record {
         lines.extend(record_lines(record, entry.row.reference.is_some() || is_cleared(listed, entry), listed.id));
     }
@@ -50,13 +52,10 @@ pub(super) fn is_cleared(listed: &Listed, entry: &DeadLetter) -> bool {
     listed.state == State::Sent.word() && entry.row.insert.is_empty()
 }
 
-fn metadata_lines(listed: &Listed) -> Vec<Hint> {
+fn metadata_lines(settings: &Settings, listed: &Listed) -> Vec<Hint> {
     let text =
         |text: &Option<String>| text.as_deref().map_or_else(|| "none".to_owned(), |text| value(Some(text.as_bytes())));
-    let reason = match &listed.reason {
-        Some(reason) => printable_line(&Hint::parse(reason)),
-        None => Hint::new(super::table::default_reason(&listed.cause)),
-    };
+    let reason = ShownReason::of_dead_letter(settings, listed).to_line();
     let mut lines = vec![
         Hint::new(format!("dlq entry:  {}", listed.id)),
         Hint::new(format!("state:      {}", name_of(listed))),

@@ -6,10 +6,12 @@ use console::Term;
 use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, CauseKind, Listed};
 use walpost_core::problem::hint::{Hint, Part};
-use walpost_core::problem::text::split_hint;
+use walpost_core::problem::{Problem, Reason};
 use walpost_core::rows::Name;
 use walpost_core::table::TableName;
 
+use super::reason::ShownReason;
+use crate::config::Settings;
 use crate::operations::rows::dead_letters::name_of;
 use crate::output::{is_terminal_control, laid_out_after};
 
@@ -34,7 +36,7 @@ pub(super) struct Line<'a> {
     pub(super) attempts: i64,
     pub(super) outbox: &'a TableName,
     pub(super) key: Option<&'a str>,
-    pub(super) reason: Option<&'a str>,
+    pub(super) reason: ShownReason,
 }
 
 /// A table of dead letters that is printed page by page. Columns may widen between pages, but never shrink.
@@ -55,7 +57,7 @@ impl EntryTable {
     }
 
     /// Returns the lines of the next page. The first page starts with the headings.
-    pub(super) fn lines(&mut self, entries: &[Listed]) -> Vec<String> {
+    pub(super) fn lines(&mut self, settings: &Settings, entries: &[Listed]) -> Vec<String> {
         self.lines_of(entries.iter().map(|entry| Line {
             id: entry.id,
             state: name_of(entry),
@@ -64,27 +66,34 @@ impl EntryTable {
             attempts: entry.attempts.into(),
             outbox: &entry.outbox,
             key: entry.key.as_deref(),
-            reason: entry.reason.as_deref(),
+            reason: ShownReason::of_dead_letter(settings, entry),
         }))
     }
 
     /// Like [`lines`](Self::lines), for entries of either mode.
     pub(super) fn lines_of<'a>(&mut self, entries: impl Iterator<Item = Line<'a>>) -> Vec<String> {
         let headings = ["ID", "STATE", "CAUSE", "AGE", "ATTEMPTS", "OUTBOX", "KEY", "REASON"];
-        let headings = self.widths.is_empty().then(|| headings.map(str::to_owned).to_vec());
-        self.layout(headings.into_iter().chain(entries.map(|entry| row(&entry))))
+        let mut rows = Vec::new();
+        if self.widths.is_empty() {
+            rows.push((headings.map(str::to_owned).to_vec(), ShownReason::plain("REASON")));
+        }
+        rows.extend(entries.map(|entry| (row(&entry), entry.reason)));
+        self.layout(rows)
     }
 
-    fn layout(&mut self, rows: impl Iterator<Item = Vec<String>>) -> Vec<String> {
+    /// Each row has its cells, and the parts of the reason that is its last cell.
+    fn layout(&mut self, rows: Vec<(Vec<String>, ShownReason)>) -> Vec<String> {
+        let (cells, reasons): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
         let mut lines = Vec::new();
-        for (start, reason) in padded(rows, &mut self.widths) {
+        for ((start, reason), parts) in padded(cells.into_iter(), &mut self.widths).into_iter().zip(reasons) {
             match self.terminal {
                 Some((_, columns)) if width(&start) + width(&reason) > columns.into() => {
                     lines.push(start.trim_end().to_owned());
-                    let (cause, hint) = split_hint(&reason);
+                    let ShownReason { statement, hint } = parts;
                     let options =
                         textwrap::Options::new(columns.into()).initial_indent(INDENT).subsequent_indent(INDENT);
-                    lines.push(textwrap::fill(cause, options.word_splitter(textwrap::WordSplitter::NoHyphenation)));
+                    lines
+                        .push(textwrap::fill(&statement, options.word_splitter(textwrap::WordSplitter::NoHyphenation)));
                     if !hint.is_empty() && hint != self.last_hint {
                         let text =
                             laid_out_after(INDENT.len(), &Hint::new("hint: ").append(hint.clone()), &Term::stdout());
@@ -99,18 +108,12 @@ impl EntryTable {
     }
 }
 
-/// Explains an entry without a reason. In poll mode, a previous relay may have marked the row as failed.
-pub(super) fn default_reason(cause: &str) -> &'static str {
-    if cause == "parked" { "behind an earlier entry with this key" } else { "no error was recorded" }
-}
-
 /// Returns what people read for a stored cause. The stored `route` means a closed topic, not the row's route.
 pub(crate) fn shown_cause(stored: &str) -> &str {
     if stored == CauseKind::Route.word() { "topic" } else { stored }
 }
 
 fn row(entry: &Line<'_>) -> Vec<String> {
-    let reason = entry.reason.unwrap_or(default_reason(entry.cause));
     vec![
         entry.id.to_string(),
         entry.state.to_string(),
@@ -119,7 +122,7 @@ fn row(entry: &Line<'_>) -> Vec<String> {
         entry.attempts.to_string(),
         cut(&printable(&entry.outbox.to_string()), NAME_WIDTH),
         shortened(&printable(entry.key.unwrap_or("-"))),
-        reason.to_owned(),
+        entry.reason.to_line().to_string(),
     ]
 }
 
@@ -190,6 +193,21 @@ pub(in crate::commands) fn printable_line(line: &Hint) -> Hint {
         escaped = if matches!(part, Part::Text(_)) { escaped.text(text) } else { escaped.shell(text) };
     }
     escaped
+}
+
+/// Like [`printable`], for each part of a problem.
+pub(in crate::commands) fn printable_problem(problem: Problem) -> Problem {
+    let cause = problem.cause.map(|cause| match *cause {
+        Reason::Text(text) => Reason::Text(printable(&text)),
+        Reason::Problem(cause) => printable_problem(*cause).into(),
+    });
+    Problem {
+        subject: printable(&problem.subject),
+        what: printable(&problem.what),
+        cause: cause.map(Box::new),
+        hint: printable_line(&problem.hint),
+        ..problem
+    }
 }
 
 /// Truncates text to `max_width` columns, ending it with an ellipsis if it was too long.
@@ -275,10 +293,11 @@ mod tests {
 
     #[test]
     fn long_reason_is_whole_in_a_pipe_and_wrapped_on_a_terminal() {
-        let reason = format!("{}the cause; the next step", "word ".repeat(40));
+        let shown = ShownReason { statement: format!("{}the cause", "word ".repeat(40)), hint: "the next step".into() };
+        let reason = format!("{}; the next step", shown.statement);
         let text = |terminal| {
             let mut table = EntryTable { widths: Vec::new(), terminal, last_hint: Hint::default() };
-            table.layout([vec!["1".to_owned(), reason.clone()]].into_iter()).join("\n")
+            table.layout(vec![(vec!["1".to_owned(), reason.clone()], shown.clone())]).join("\n")
         };
         assert_eq!(text(None), format!("1  {reason}"));
         for columns in [80, 120] {

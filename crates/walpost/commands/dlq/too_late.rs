@@ -146,7 +146,7 @@ impl<'a> PendingDrop<'a> {
         let failure = Problem::new(codes::DLQ_TOO_LATE, format!("it may be too late to drop {}", named(&retried)))
             .cause(format!("the relay may be retrying a replay, and has not confirmed the drop within {MAX_WAIT:?}"))
             .hint(hint);
-        Err(CommandError::because(Exit::Findings, failure))
+        Err(CommandError::new(Exit::Findings, failure))
     }
 
     /// Returns the entries that are still within a running relay's reach when it has stopped answering.
@@ -217,7 +217,7 @@ impl<'a> PendingUnmark<'a> {
         let failure = Problem::new(codes::DLQ_TOO_LATE, format!("it is too late to unmark {}", named(&self.reached)))
             .cause(cause)
             .hint(hint);
-        CommandError::because(Exit::Findings, failure)
+        CommandError::new(Exit::Findings, failure)
     }
 }
 
@@ -226,7 +226,7 @@ pub(super) fn already_sent(ids: &Ids) -> CommandError {
     let failure = Problem::new(codes::DLQ_TOO_LATE, format!("it is too late to drop {}", named(ids)))
         .cause("the relay has already published each such event")
         .hint("undo its effects in the consumers");
-    CommandError::because(Exit::Findings, failure)
+    CommandError::new(Exit::Findings, failure)
 }
 
 /// Returns the state of each entry that a filter selects.

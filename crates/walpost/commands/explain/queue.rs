@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use walpost_core::diagnostics::code;
+use walpost_core::codes::Code;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
-use walpost_core::dlq::deferral;
+use walpost_core::dlq::deferral::Deferred;
 use walpost_core::rows::{self, Name, Reason};
 use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
@@ -89,17 +89,17 @@ impl<'a> Queue<'a> {
         answer.topic = entry.topic.clone().or(answer.topic.take());
         if entry.reason == Reason::Deferred
             && entry.mark != Some(State::Drop)
-            && let Some((route, cause)) = entry.error.as_deref().and_then(deferral::split)
+            && let Some(deferred) = entry.error.as_deref().and_then(Deferred::from_stored)
+            && let Some(cause) = short_cause(&deferred)
         {
-            let (code, text) = code::split(cause);
-            answer.reason = format!("{}, waiting for {route} ({})", answer.reason, code.unwrap_or(text));
+            answer.reason = format!("{}, waiting for {} ({cause})", answer.reason, deferred.route());
             answer.next = Some(command("status"));
             return Ok(());
         }
         match entry.reason.state() {
             rows::State::Dead | rows::State::Pending => {
-                if let Some(code) = entry.error.as_deref().and_then(|error| code::split(error).0) {
-                    answer.reason = format!("{} ({code})", answer.reason);
+                if let Some((code, _)) = entry.error.as_deref().and_then(Code::of_stored) {
+                    answer.reason = format!("{} ({})", answer.reason, code.name());
                 }
                 answer.next = Some(command(&format!("dlq show {}", entry.id)));
             }
@@ -148,6 +148,15 @@ impl<'a> Queue<'a> {
             }
         }
         Ok(())
+    }
+}
+
+/// Names why a route is closed. A row that only follows one that is being sent has no such cause.
+fn short_cause(deferred: &Deferred) -> Option<String> {
+    match deferred {
+        Deferred::Route { cause, .. } if cause.what.is_empty() => None,
+        Deferred::Route { cause, .. } => Some(cause.code.name().to_owned()),
+        Deferred::Unlisted { .. } => deferred.problem().cause.map(|cause| cause.to_string()),
     }
 }
 

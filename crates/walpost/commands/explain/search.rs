@@ -7,7 +7,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::long_reads::mark;
 use walpost_postgres::client::sql;
 use walpost_postgres::column_search::ColumnSearch;
-use walpost_postgres::json_fields::column_path;
+use walpost_postgres::json_fields::ColumnPath;
 
 use super::{Explain, as_stored};
 use crate::config::Settings;
@@ -42,7 +42,7 @@ impl Search {
             id_paths.push((&outbox.table, tables::id_path(outbox)));
             let key = &outbox.router.mapping().key_column;
             if outbox.router.source(key).column().is_some() {
-                key_paths.push((&outbox.table, column_path(&outbox.router, key)));
+                key_paths.push((&outbox.table, ColumnPath::of(&outbox.router, key)));
             }
         }
         let mut search = Self::default();

@@ -26,7 +26,9 @@ use std::str::FromStr;
 
 use resume::Resumed;
 use stored::{Offset, Resume};
+use walpost_core::codes;
 use walpost_core::position::{Checkpoint, Epoch};
+use walpost_core::problem::Problem;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::checkpoint;
 
@@ -121,34 +123,36 @@ pub(super) async fn import_slot_position(settings: &Settings) -> Result<(), Comm
 /// # Errors
 /// The offset is missing, the slot is in use or does not match the offset, or the checkpoint cannot be written.
 pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<(), CommandError> {
-    let refused = |reason: String| CommandError::with_message(Exit::Configuration, reason);
     let offset = read(settings, from, owner)?;
-    let resume = offset.resume().map_err(|reason| refused(format!("{reason}; use --checkpoint instead")))?;
+    let resume = offset
+        .resume()
+        .map_err(|problem| CommandError::new(Exit::Configuration, problem.hint("use --checkpoint instead")))?;
     let (server, slot) = server_and_idle_slot(settings).await?;
     prepare(settings).await?;
     let base = checkpoint::at_slot(&server, &slot, &factory::wanted(settings)).map_err(SetupError::from)?;
     if base.position > resume.commit() {
-        return Err(CommandError::with_message(
-            Exit::SlotAhead,
-            format!(
-                "[import_slot_ahead] the slot {:?} is confirmed up to {}, beyond the stored offset {}: another client \
-                 advanced the slot or the offset is out of date, and the WAL before the slot's position can no longer \
-                 be read; to continue from the slot's position, use --checkpoint instead",
-                slot.name,
-                base.position,
-                resume.commit()
-            ),
-        ));
+        let what = format!(
+            "the slot {:?} is confirmed up to {}, beyond the stored offset {}",
+            slot.name,
+            base.position,
+            resume.commit()
+        );
+        let cause = "another client advanced the slot or the offset is out of date, and the WAL before the slot's \
+                     position can no longer be read";
+        let hint = "to continue from the slot's position, use --checkpoint instead";
+        let problem = Problem::new(codes::IMPORT_SLOT_AHEAD, what).cause(cause).hint(hint);
+        return Err(CommandError::new(Exit::SlotAhead, problem));
     }
     if resume.commit() > server.flushed {
         let state = StartState::Future { position: resume.commit(), flushed: server.flushed };
-        let message = format!(
-            "[import_offset_beyond_wal] the stored offset {} is beyond the end of the server's WAL at {}, so it was \
-             not imported: the offset belongs to another server, or this server was restored from older data",
+        let what = format!(
+            "the stored offset {} is beyond the end of the server's WAL at {}, so it was not imported",
             resume.commit(),
             server.flushed
         );
-        return Err(CommandError::with_message(Exit::of_start(&state), message));
+        let cause = "the offset belongs to another server, or this server was restored from older data";
+        let problem = Problem::new(codes::IMPORT_OFFSET_BEYOND_WAL, what).cause(cause);
+        return Err(CommandError::new(Exit::of_start(&state), problem));
     }
     let resumed = match resume {
         Resume::At(commit) if commit == base.position => Resumed::at(commit),
@@ -185,25 +189,22 @@ async fn prepare(settings: &Settings) -> Result<(), CommandError> {
 async fn server_and_idle_slot(settings: &Settings) -> Result<(ServerState, SlotState), CommandError> {
     let (server, slot) = server_and_slot(settings).await?;
     let Some(slot) = slot else {
-        let message = format!(
-            "[slot_missing] cannot import the connector's position: the slot {} does not exist",
-            settings.slot()
-        );
-        return Err(CommandError::with_message(Exit::SourceRefused, message));
+        let what = "cannot import the connector's position";
+        let cause = format!("the slot {} does not exist", settings.slot());
+        let problem = Problem::new(codes::SLOT_MISSING, what).cause(cause);
+        return Err(CommandError::refusal(problem));
     };
     if let Some(pid) = slot.active_pid {
-        let message = format!(
-            "[slot_busy] the slot {:?} is in use by process {pid}: the connector is still running; stop it first, so \
-             that it stores its final offset",
-            slot.name
-        );
-        return Err(CommandError::with_message(Exit::SlotBusy, message));
+        let what = format!("the slot {:?} is in use by process {pid}", slot.name);
+        let hint = "stop it first, so that it stores its final offset";
+        let problem = Problem::new(codes::SLOT_BUSY, what).cause("the connector is still running").hint(hint);
+        return Err(CommandError::new(Exit::SlotBusy, problem));
     }
     Ok((server, slot))
 }
 
 fn read(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<Offset, CommandError> {
-    let refused = |reason: String| CommandError::with_message(Exit::Configuration, reason);
+    let refused = |problem: Problem| CommandError::new(Exit::Configuration, problem);
     let (pairs, place) = match from {
         Offsets::File(path) => (read_file(path).map_err(refused)?, path.display().to_string()),
         Offsets::Topic { topic, servers } => {
@@ -211,35 +212,39 @@ fn read(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<Offset,
             (pairs, format!("topic {topic}"))
         }
     };
-    stored::find(&pairs, owner.connector, owner.prefix).map_err(|reason| refused(format!("{place}: {reason}")))
+    stored::find(&pairs, owner.connector, owner.prefix).map_err(|problem| refused(problem.about(place)))
 }
 
-fn read_file(path: &Path) -> Result<java::Pairs, String> {
-    let refused = |reason: String| format!("{}: {reason}", path.display());
+fn read_file(path: &Path) -> Result<java::Pairs, Problem> {
+    let name = path.display().to_string();
     let bytes = crate::input::read_binary_argument(path, MAX_FILE_BYTES)
-        .map_err(|error| refused(format!("cannot read the file: {error}")))?;
-    java::parse(&bytes).map_err(refused)
+        .map_err(|error| invalid("cannot read the file").caused_by(&error).about(&name))?;
+    java::parse(&bytes).map_err(|problem| problem.about(name))
+}
+
+/// Returns the problem of offsets that cannot be imported.
+fn invalid(what: impl Into<String>) -> Problem {
+    Problem::new(codes::CONFIG_INVALID_VALUE, what)
 }
 
 #[cfg(feature = "kafka")]
 fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result<java::Pairs, CommandError> {
     let Some(kafka) = settings.kafka() else {
-        let message = "[config_conflict] cannot read the offsets topic: the configuration has no Kafka sink";
-        return Err(CommandError::with_message(Exit::Configuration, message));
+        let cause = "the configuration has no Kafka sink";
+        let problem = Problem::new(codes::CONFIG_CONFLICT, "cannot read the offsets topic").cause(cause);
+        return Err(CommandError::new(Exit::Configuration, problem));
     };
     let refused = |error: walpost_kafka::ReadError| {
         let exit = if error.is_retried() { Exit::Unreachable } else { Exit::Configuration };
-        let cause = walpost_core::diagnostics::failure::chain(&error);
-        let message = match error {
+        let problem = match error {
             walpost_kafka::ReadError::Hidden { .. } => {
-                format!(
-                    "[import_offset_hidden] a newer offset may exist that is not visible yet: {cause}; try again \
-                     later"
-                )
+                Problem::new(codes::IMPORT_OFFSET_HIDDEN, "a newer offset may exist that is not visible yet")
+                    .because(error)
+                    .also("try again later")
             }
-            _ => cause,
+            _ => error.problem(),
         };
-        CommandError::with_message(exit, message)
+        CommandError::new(exit, problem)
     };
     // Resuming from an older offset would duplicate every event between it and the latest one.
     walpost_kafka::settle_topic(kafka, servers, topic, OPEN_TRANSACTION_TIMEOUT).map_err(refused)?;
@@ -248,8 +253,9 @@ fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result
 
 #[cfg(not(feature = "kafka"))]
 fn read_topic(_: &Settings, _: &str, _: Option<&str>) -> Result<java::Pairs, CommandError> {
-    let message = "[kafka_not_built_in] cannot read the offsets topic: this walpost was built without Kafka support";
-    Err(CommandError::with_message(Exit::Configuration, message))
+    let cause = "this walpost was built without Kafka support";
+    let problem = Problem::new(codes::KAFKA_NOT_BUILT_IN, "cannot read the offsets topic").cause(cause);
+    Err(CommandError::new(Exit::Configuration, problem))
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use walpost_core::codes;
+
 use crate::config::finding::KeyFinding;
 use crate::config::{self, Environment, Process};
 use walpost_import::connector::Imported;
@@ -21,7 +23,7 @@ pub(super) fn with_errors_marked(mut imported: Imported) -> Imported {
     wrap(&mut marked, "# ", "walpost rejects this file until you correct the value below each DECIDE comment.");
     for (number, line) in (1..).zip(imported.toml.lines()) {
         for error in errors.iter().filter(|error| error.place.map_or(1, |place| place.line) == number) {
-            wrap(&mut marked, "# ", &format!("DECIDE {}: {}", error.key, error.reason));
+            wrap(&mut marked, "# ", &format!("DECIDE {}: {}", error.key, error.problem));
         }
         marked.extend([line, "\n"]);
     }
@@ -37,8 +39,7 @@ fn errors(toml: &str) -> Vec<KeyFinding> {
     let uncertain: Vec<String> = placeholder_errors.map(|error| section_of(error).to_owned()).collect();
     errors.retain(|error| is_about_reference(error) || !uncertain.iter().any(|section| section == section_of(error)));
     // Another build of walpost may run the relay.
-    errors.retain(|error| !error.reason.starts_with("[kafka_not_built_in] "));
-    errors.retain(|error| !error.reason.starts_with("[destination_not_built_in] "));
+    errors.retain(|error| !has_code(error, &[codes::KAFKA_NOT_BUILT_IN, codes::DESTINATION_NOT_BUILT_IN]));
     errors
 }
 
@@ -54,7 +55,11 @@ fn is_about_placeholder(error: &KeyFinding, toml: &str) -> bool {
 
 /// Returns whether the error is about a reference that only Connect can resolve.
 fn is_about_reference(error: &KeyFinding) -> bool {
-    error.reason.starts_with("[config_reference_invalid] ") || error.reason.starts_with("[config_file_unreadable] ")
+    has_code(error, &[codes::CONFIG_REFERENCE_INVALID, codes::CONFIG_FILE_UNREADABLE])
+}
+
+fn has_code(error: &KeyFinding, wanted: &[codes::Code]) -> bool {
+    wanted.contains(&error.problem.code)
 }
 
 fn section_of(error: &KeyFinding) -> &str {

@@ -37,7 +37,7 @@ pub(crate) async fn confirm(settings: Settings, names: &[String]) -> Outcome {
     if remaining.is_empty() {
         return Ok(Exit::Success);
     }
-    Err(CommandError::of_findings(Exit::SourceRefused, remaining.into_iter().map(|change| change.finding).collect()))
+    Err(CommandError::of_all(Exit::SourceRefused, remaining.into_iter().map(|change| change.finding)))
 }
 
 /// Confirms the configured destination for `--confirm-sink-change`, and nothing else.
@@ -58,7 +58,7 @@ async fn confirm_setting(sql: &sql::Session, settings: &Settings, name: &str) ->
     let unconfirmed = confirmation::review(sql, settings).await?.unconfirmed;
     if let Some(change) = unconfirmed.iter().find(|change| change.name == name) {
         confirmation::store(sql, settings, change).await?;
-        return Ok(Some(Hint::new(&change.finding.message)));
+        return Ok(Some(Hint::new(&change.finding.what)));
     }
     if !settings.knows_sink_address() {
         let cause = "the sink's address is in a variable or a file that this command cannot read";
@@ -105,5 +105,5 @@ fn pending_changes() -> Hint {
 
 fn not_confirmed(name: &str, cause: String, hint: Hint) -> CommandError {
     let failure = Problem::new(codes::USAGE, format!("cannot confirm {name:?}"));
-    CommandError::because(Exit::Usage, failure.cause(cause).hint(hint))
+    CommandError::usage(failure.cause(cause).hint(hint))
 }

@@ -5,7 +5,6 @@ mod backlog;
 use std::time::Duration;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
@@ -229,18 +228,19 @@ fn rejection(error: &PostgresError, change: PublicationChange, command: &str) ->
     const INSUFFICIENT_PRIVILEGE: &str = "42501";
     match error.sqlstate() {
         Some(INSUFFICIENT_PRIVILEGE) if change.is_replacement() => {
-            refusal(codes::PUBLICATION_CHANGE_DENIED, chain(error), as_administrator(command))
+            let failure = Problem::new(codes::PUBLICATION_CHANGE_DENIED, "nothing was changed").because(error);
+            CommandError::refusal(failure.hint(as_administrator(command)))
         }
         _ if error.is_lock_timeout() => {
             let failure = Problem::new(codes::WAITING_FOR_LOCK, "nothing was changed")
                 .cause("another session has locked the publication or one of its tables")
                 .hint(Hint::new("when its migration or maintenance has finished, run: ").walpost(command));
-            CommandError::because(Exit::Unreachable, failure)
+            CommandError::new(Exit::Unreachable, failure)
         }
         _ => error.into(),
     }
 }
 
 fn refusal(code: codes::Code, cause: String, hint: Hint) -> CommandError {
-    CommandError::because(Exit::SourceRefused, Problem::new(code, "nothing was changed").cause(cause).hint(hint))
+    CommandError::refusal(Problem::new(code, "nothing was changed").cause(cause).hint(hint))
 }

@@ -102,5 +102,5 @@ async fn find(sql: &sql::Session, settings: &Settings, table: &TableName) -> Res
 }
 
 fn refusal(cause: String, hint: impl Into<Hint>) -> CommandError {
-    CommandError::because(Exit::Usage, Problem::new(codes::USAGE, "nothing was changed").cause(cause).hint(hint))
+    CommandError::usage(Problem::new(codes::USAGE, "nothing was changed").cause(cause).hint(hint))
 }

@@ -17,7 +17,7 @@ use walpost_postgres::snapshot::stored::StoredRow;
 
 use super::Reconcile;
 use crate::commands::counted;
-use crate::commands::resend::{Interruption, Position, Sender, Spool};
+use crate::commands::resend::{Position, Sender, Spool};
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
@@ -28,6 +28,7 @@ use crate::operations::recovering::reconcile::Gaps;
 use crate::operations::recovering::reconcile::collect::{Table, key_of};
 use crate::operations::rows::order;
 use crate::operations::setting_up::polled::Polled;
+use crate::output;
 use crate::progress;
 
 /// The number of rows that one statement makes pending again.
@@ -48,10 +49,10 @@ pub(super) async fn missing(
         report!("no event is missing, so there is nothing to publish");
         return Ok(0);
     }
-    report!(
-        "warning: [reconcile_out_of_order] consumers receive the missing events out of order, after any later events \
-         with the same key"
-    );
+    output::report_warning(Problem::new(
+        codes::RECONCILE_OUT_OF_ORDER,
+        "consumers receive the missing events out of order, after any later events with the same key",
+    ));
     if !is_agreed {
         report!("dry run, nothing was changed; to publish {}, add --yes", counted(total, "event"));
         return Ok(0);
@@ -87,11 +88,10 @@ pub(super) async fn missing(
     drop(spinner);
     let published = position.get().events;
     entry.end(published, outcome.is_ok()).await;
-    if let Err(Interruption { exit, cause }) = outcome {
+    if let Err(interruption) = outcome {
         let failure = Problem::new(codes::RECONCILE_PUBLISH_FAILED, "cannot publish all missing events")
-            .cause(cause)
             .hint("to publish the rest, run this command again");
-        return Err(CommandError::because(exit, failure).into());
+        return Err(interruption.into_error(failure).into());
     }
     report!("published {}", counted(published, "event"));
     Ok(published)

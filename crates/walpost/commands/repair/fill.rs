@@ -3,8 +3,9 @@
 use walpost_core::problem::hint::Hint;
 
 use super::{Outcome, options, show};
+use crate::commands::system_error;
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::Exit;
 use crate::operations::history::Audit;
 use crate::operations::reconfiguring::orphaned_dlq;
 use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
@@ -33,7 +34,7 @@ pub(super) async fn fill(
     if lock.is_none()
         && let Err(error) = orphaned_dlq::ensure_none(&diagnosis.sql, &settings).await
     {
-        analysis.obstacles.extend(error.lines());
+        analysis.obstacles.extend(error.problems);
     }
     let outcome = options::filling(&diagnosis, &analysis, &request).map_err(|reasons| impossible(&reasons))?;
     // The stdout sink reserves standard output for records.
@@ -44,14 +45,14 @@ pub(super) async fn fill(
         print(line);
     }
     if let Some(note) = dead_letters::preview_note(&settings).await? {
-        print(Hint::new("note: ").append(note));
+        print(Hint::new("note: ").append(note.to_line()));
     }
     let Some(lock) = lock else {
         report!("dry run, nothing was changed; to apply, add --yes");
         return Ok(Exit::Success);
     };
     log::start(settings.log());
-    let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    let stop = Stop::listen().map_err(|error| system_error(&error))?;
     let relay = settings.name().to_owned();
     let plan = Plan { settings, diagnosis, analysis, request };
     let filled = fill::run(plan, lock, audit, stop, &SharedStatus::new(Clock::start())).await?;

@@ -1,12 +1,13 @@
 //! The output of `walpost repair --json`. The field names are a stable interface, and times are RFC 3339, in UTC.
 
 use serde::Serialize;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::repair::Tally;
 
 use super::Diagnosis;
 use super::options::EvaluatedOption;
+use crate::commands::checkpoint::describe_start;
 use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
 use crate::operations::recovering::lost_slot::facts::OutboxAnalysis;
 
@@ -18,11 +19,12 @@ pub(super) fn print(
     options: &[EvaluatedOption],
 ) {
     let Diagnosis { state, stored, slot, server, .. } = diagnosis;
+    let hint = state.problem().map(|problem| problem.hint).filter(|hint| !hint.is_empty());
     let report = Report {
         state: state.name(),
         exit: state.exit_code(),
-        sentence: state.message(),
-        remedy: state.remedy(),
+        sentence: describe_start(state),
+        remedy: hint.map(|hint| hint.to_string()),
         publication: problem.map(Finding::to_string),
         slot: slot.as_ref().map(|slot| Slot {
             name: &slot.name,
@@ -131,7 +133,7 @@ impl<'a> Gap<'a> {
             to: range.map(|(_, to)| to.to_string()),
             bytes: range.map(|(from, to)| to.get() - from.get()),
             outboxes: analysis.outboxes.iter().map(Outbox::new).collect(),
-            notes: [analysis.warnings(), analysis.notes()].concat().iter().map(Hint::to_string).collect(),
+            notes: [analysis.warnings(), analysis.notes()].concat().iter().map(Problem::to_string).collect(),
         }
     }
 }
@@ -191,7 +193,7 @@ impl<'a> Recovery<'a> {
             command: &option.command,
             possible: option.outcome.is_ok(),
             prospect: option.outcome.as_deref().ok(),
-            reasons: option.outcome.as_ref().err().map(|reasons| reasons.iter().map(Hint::to_string).collect()),
+            reasons: option.outcome.as_ref().err().map(|reasons| reasons.iter().map(Problem::to_string).collect()),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The recovery options for a state: what each one loses or duplicates, or why it is not possible.
 
+use walpost_core::codes;
 use walpost_core::fill::rows;
-use walpost_core::problem::hint::Hint;
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::StartState;
 
@@ -19,7 +20,7 @@ pub(super) struct EvaluatedOption {
     /// Whether the option loses rows that a fill could publish.
     pub(super) loses_rows: bool,
     /// What the option loses and duplicates, or the reasons why it is not possible.
-    pub(super) outcome: Result<String, Vec<Hint>>,
+    pub(super) outcome: Result<String, Vec<Problem>>,
 }
 
 /// Returns all options, in order of preference. Returns none if the relay can start.
@@ -35,8 +36,8 @@ pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &LossAnalysis, fill: &Fi
         outcome: Ok("starts at the current WAL position; does not publish rows that are already in the outbox tables"
             .to_owned()),
     });
-    let unless_blocked = |outcome: Result<String, Vec<Hint>>| match diagnosis.slot_blocker() {
-        Some(reason) => Err(vec![Hint::new(reason)]),
+    let unless_blocked = |outcome: Result<String, Vec<Problem>>| match diagnosis.slot_blocker() {
+        Some(blocker) => Err(vec![blocker]),
         None => outcome,
     };
     let adopt = EvaluatedOption {
@@ -65,19 +66,20 @@ pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &LossAnalysis, fill: &Fi
 }
 
 /// Describes the outcome of continuing from the slot's position.
-pub(super) fn adopting(diagnosis: &Diagnosis) -> Result<String, Vec<Hint>> {
-    let Some(slot) = &diagnosis.slot else { return Err(vec![Hint::new("[slot_missing] the slot does not exist")]) };
+pub(super) fn adopting(diagnosis: &Diagnosis) -> Result<String, Vec<Problem>> {
+    let Some(slot) = &diagnosis.slot else {
+        return Err(vec![Problem::new(codes::SLOT_MISSING, "the slot does not exist")]);
+    };
     if let Some(reason) = &slot.lost {
-        return Err(vec![Hint::new(format!("[slot_lost] the server has invalidated the slot ({reason})"))]);
+        return Err(vec![Problem::new(codes::SLOT_LOST, format!("the server has invalidated the slot ({reason})"))]);
     }
     let Some(confirmed) = slot.confirmed.filter(|position| position.is_valid()) else {
-        return Err(vec![Hint::new("[slot_unfinished] the slot has no confirmed position")]);
+        return Err(vec![Problem::new(codes::SLOT_UNFINISHED, "the slot has no confirmed position")]);
     };
     if confirmed > diagnosis.server.flushed {
-        return Err(vec![Hint::new(format!(
-            "[position_beyond_wal] the slot's position {confirmed} is beyond the end of the server's WAL at {}",
-            diagnosis.server.flushed
-        ))]);
+        let flushed = diagnosis.server.flushed;
+        let what = format!("the slot's position {confirmed} is beyond the end of the server's WAL at {flushed}");
+        return Err(vec![Problem::new(codes::POSITION_BEYOND_WAL, what)]);
     }
     let loses_nothing = format!(
         "loses nothing that this server has, because the WAL from {confirmed} on is retained; duplicates any rows \
@@ -123,7 +125,7 @@ pub(super) fn recreating(diagnosis: &Diagnosis, analysis: &LossAnalysis) -> Stri
 }
 
 /// Describes the outcome of filling the gap.
-pub(super) fn filling(diagnosis: &Diagnosis, analysis: &LossAnalysis, fill: &Fill) -> Result<String, Vec<Hint>> {
+pub(super) fn filling(diagnosis: &Diagnosis, analysis: &LossAnalysis, fill: &Fill) -> Result<String, Vec<Problem>> {
     let reasons = analysis.reasons(fill);
     if !reasons.is_empty() {
         return Err(reasons);

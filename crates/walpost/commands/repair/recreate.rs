@@ -1,6 +1,8 @@
 //! The two recovery options that publish nothing: adopting the slot's position, and recreating the slot.
 
+use walpost_core::codes;
 use walpost_core::continuity::Occasion;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::wal::startup::{ServerState, SlotState};
@@ -65,10 +67,8 @@ pub(crate) async fn adopt_slot(
     if let Some(loss) = loss {
         let since = stored.as_ref().and_then(|stored| stored.commit_time);
         let since = since.map_or("TIME".to_owned(), |time| time.before(Fill::default().margin).to_rfc3339());
-        output::error_line(
-            Hint::new(format!("warning: [adoption_skips_events] this {loss}. To send those rows, run: "))
-                .walpost(format!("repair --fill --since {since}")),
-        );
+        let fill = Hint::new("to send those rows, run: ").walpost(format!("repair --fill --since {since}"));
+        output::warning(&Problem::new(codes::ADOPTION_SKIPS_EVENTS, format!("this {loss}")).hint(fill));
     }
     for finding in reused_ids::after_lost_commits(sql, settings, server, stored.as_ref()).await? {
         output::error_line(finding.to_line());
@@ -89,7 +89,7 @@ pub(super) async fn recreate(
     let outcome = options::recreating(diagnosis, &analysis);
     report!("recreating the slot {outcome}");
     for warning in &analysis.reused_ids {
-        output::error_line(Hint::new("warning: ").append(warning.clone()));
+        output::error_line(Hint::new("warning: ").append(warning.to_line()));
     }
     if !is_agreed {
         output::report(

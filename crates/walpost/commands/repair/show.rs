@@ -6,6 +6,7 @@ use walpost_core::protocol::lsn::Lsn;
 
 use super::options::{EvaluatedOption, evaluate};
 use super::{Diagnosis, Outcome, Repair, json};
+use crate::commands::checkpoint::describe_start;
 use crate::config::Settings;
 use crate::exit::Exit;
 use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
@@ -43,7 +44,7 @@ pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: 
 fn print_state(settings: &Settings, diagnosis: &Diagnosis) {
     let Diagnosis { state, stored, slot, server, .. } = diagnosis;
     report!("state:      {} (exit code {})", state.name(), state.exit_code());
-    report!("            {}", state.message());
+    report!("            {}", describe_start(state));
     match slot {
         Some(slot) => report!(
             "slot:       {}, confirmed_flush_lsn {}, restart_lsn {}",
@@ -84,8 +85,8 @@ fn print_loss(diagnosis: &Diagnosis, analysis: &LossAnalysis) {
 pub(super) fn lines(analysis: &LossAnalysis) -> Vec<Hint> {
     let mut lines: Vec<Hint> =
         analysis.outboxes.iter().flat_map(|outbox| tally(analysis, outbox)).map(Hint::new).collect();
-    lines.extend(analysis.warnings().into_iter().map(|warning| Hint::new("warning: ").append(warning)));
-    lines.extend(analysis.notes().into_iter().map(|note| Hint::new("note: ").append(note)));
+    lines.extend(analysis.warnings().into_iter().map(|warning| Hint::new("warning: ").append(warning.to_line())));
+    lines.extend(analysis.notes().into_iter().map(|note| Hint::new("note: ").append(note.to_line())));
     lines
 }
 
@@ -121,7 +122,7 @@ fn print_options(options: &[EvaluatedOption]) {
                     "              publishes the missed rows from the outbox tables, once you resolve the following:"
                 );
                 for requirement in requirements {
-                    output::report(Hint::new("              - ").append(requirement.clone()));
+                    output::report(Hint::new("              - ").append(requirement.to_line()));
                 }
             }
         }
@@ -130,7 +131,7 @@ fn print_options(options: &[EvaluatedOption]) {
         let label = if index == 0 { "blocked:    " } else { "            " };
         output::report(Hint::new(label).shell(&option.command));
         for reason in option.outcome.as_ref().err().into_iter().flatten() {
-            output::report(Hint::new("              ").append(reason.clone()));
+            output::report(Hint::new("              ").append(reason.to_line()));
         }
     }
 }

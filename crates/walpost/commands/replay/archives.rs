@@ -8,6 +8,7 @@ use std::{fs, io};
 use serde::de::IgnoredAny;
 use walpost_core::codes;
 use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::time::Timestamp;
 use walpost_events::Key;
 use walpost_postgres::Error as PostgresError;
@@ -19,7 +20,7 @@ use super::plan::Plan;
 use crate::commands::archive::describe;
 use crate::commands::counted;
 use crate::config::{Process, Settings, key_file};
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::hint::quoted;
 use crate::operations::error::SetupError;
 use crate::operations::prune::archive::{OpenError, Rows, name_of_table, name_of_time};
@@ -53,14 +54,14 @@ impl Archives {
         keys.extend(settings.archive_key().cloned());
         let files = files_in(directory).map_err(|error| {
             let failure = Problem::new(codes::ARCHIVE_UNREADABLE, format!("cannot read the directory {directory}"));
-            CommandError::because(Exit::Usage, failure.cause(error.to_string()).hint("correct --archive"))
+            CommandError::usage(failure.cause(error.to_string()).hint("correct --archive"))
         })?;
         let tables: Vec<String> = settings.outboxes().iter().map(|outbox| name_of_table(&outbox.table)).collect();
         let (mut files, others): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| tables.contains(&file.table));
         let hint = "a file's name must start with the current name of its table, and subdirectories are not read";
         if files.is_empty() {
             let what = format!("{directory} has no archive of {}", settings.outbox_names());
-            return Err(CommandError::because(Exit::Usage, Problem::new(codes::ARCHIVE_MISMATCH, what).hint(hint)));
+            return Err(CommandError::usage(Problem::new(codes::ARCHIVE_MISMATCH, what).hint(hint)));
         }
         if let Some(other) = others.first() {
             let what = format!("ignoring {}, such as {}", counted(others.len() as u64, "file"), other.path.display());
@@ -100,7 +101,7 @@ impl Archives {
                 }
                 lines_read += i64::try_from(batch.len()).unwrap_or_default();
             }
-            lines.verify().map_err(|mismatch| CommandError::because(Exit::Usage, mismatch))?;
+            lines.verify().map_err(CommandError::usage)?;
         }
         Ok(())
     }
@@ -166,10 +167,10 @@ fn conversion_error(path: &Path, error: PostgresError) -> SetupError {
     };
     let cause = format!("a value does not fit the current type of its column (SQLSTATE {state})");
     let file = quoted(&path.to_string_lossy());
-    mismatch(path, &cause, &format!("to see the rows, run: walpost archive read {file}")).into()
+    mismatch(path, &cause, Hint::new("to see the rows, run: ").shell(format!("walpost archive read {file}"))).into()
 }
 
-fn mismatch(path: &Path, cause: &str, hint: &str) -> CommandError {
+fn mismatch(path: &Path, cause: &str, hint: impl Into<Hint>) -> CommandError {
     let failure = Problem::new(codes::ARCHIVE_MISMATCH, format!("cannot replay {}", path.display()));
-    CommandError::because(Exit::Usage, failure.cause(cause).hint(hint))
+    CommandError::usage(failure.cause(cause).hint(hint))
 }

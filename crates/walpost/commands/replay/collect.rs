@@ -48,7 +48,7 @@ pub(super) struct Tally {
     /// The number of events to send, by their original topic.
     pub(super) topics: BTreeMap<Arc<str>, u64>,
     skipped: BTreeMap<Skipped, u64>,
-    pub(super) first_error: Option<String>,
+    pub(super) first_error: Option<Problem>,
     archived_tombstones: u64,
     /// The time of the oldest event to send.
     oldest: Option<Timestamp>,
@@ -125,7 +125,9 @@ impl Collector<'_> {
             (Some(reason), ..) => reason,
             (None, _, None) => Skipped::Unordered,
             (None, Err(error), _) => {
-                self.tally.first_error.get_or_insert_with(|| format!("id {:?}: {}", row.event_id, error.reason));
+                self.tally
+                    .first_error
+                    .get_or_insert_with(|| Problem::from(error).about(format!("id {:?}", row.event_id)));
                 Skipped::Rejected
             }
             (None, Ok(record), Some(sort_key)) => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::time::Duration;
+use walpost_postgres::json_fields::ColumnPath;
 
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
@@ -21,7 +22,7 @@ use walpost_postgres::snapshot::stored::{Order, RowQuery};
 
 use super::Request;
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::operations::checking::schema_check::local_time;
 use crate::operations::error::SetupError;
 use crate::operations::history;
@@ -53,7 +54,7 @@ pub(super) struct Plan {
     pruned_before: Option<Timestamp>,
     is_by_insert_time: bool,
     /// The column of the selected IDs or keys, if no index finds them.
-    unindexed_path: Option<String>,
+    unindexed_path: Option<ColumnPath>,
 }
 
 struct Planner<'a> {
@@ -78,7 +79,7 @@ pub(super) async fn outboxes(
         long_reads::mark(sql).await?;
         if !backfill::pending(sql, settings, true).await?.is_empty() {
             let failure = Problem::new(codes::BACKFILLING, "cannot replay").cause("a backfill has not finished");
-            return Err(CommandError::because(Exit::Usage, failure.hint("let the relay finish it first")).into());
+            return Err(CommandError::usage(failure.hint("let the relay finish it first")).into());
         }
         evidence = Evidence::Progress(Some(await_confirmed(sql, settings).await?));
         orphaned_dlq::ensure_none(sql, settings).await?;
@@ -104,7 +105,7 @@ pub(super) async fn outboxes(
     }
     drop(bar);
     if request.archive.is_none() && !request.has_period() {
-        let unindexed = plans.iter().filter_map(|plan| Some((&plan.outbox.table, plan.unindexed_path.as_deref()?)));
+        let unindexed = plans.iter().filter_map(|plan| Some((&plan.outbox.table, plan.unindexed_path.as_ref()?)));
         selection::note_scans(sql, &Vec::from_iter(unindexed)).await?;
     }
     Ok(plans)
@@ -181,7 +182,7 @@ fn named_order(readable: &Readable, name: &str) -> Result<Order, CommandError> {
     }
     let what = format!("{} has no integer or timestamp column \"{name}\"", readable.table.name);
     let hint = "pass such a column to --order-by, or header:sequence for numbered events";
-    Err(CommandError::because(Exit::Usage, Problem::new(codes::SELECTION_INVALID, what).hint(hint)))
+    Err(CommandError::usage(Problem::new(codes::SELECTION_INVALID, what).hint(hint)))
 }
 
 /// Returns a line for the order of each table. Many tables with the same order share one.

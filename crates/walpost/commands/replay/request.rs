@@ -5,12 +5,11 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use walpost_core::router::outbox::covers;
-use walpost_core::table::TableName;
-
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
+use walpost_core::router::outbox::covers;
+use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
@@ -19,7 +18,7 @@ use walpost_postgres::own_records::history;
 
 use crate::commands::resend::Position;
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::hint::quoted;
 use crate::operations::error::SetupError;
 use crate::operations::history::HIDDEN_KEY;
@@ -116,7 +115,7 @@ impl Request {
         } else {
             return Ok(());
         };
-        Err(CommandError::because(Exit::Usage, Problem::new(codes::USAGE, "cannot replay").cause(cause).hint(hint)))
+        Err(CommandError::usage(Problem::new(codes::USAGE, "cannot replay").cause(cause).hint(hint)))
     }
 
     /// Returns the options for the audit trail.
@@ -172,7 +171,7 @@ impl Progress {
                 .cause(format!("the relay {:?} has no unfinished replay that began with that ID", settings.name()))
                 .hint(Hint::new("to list the replays, run: ").walpost("history")),
         };
-        Err(CommandError::because(Exit::Usage, failure).into())
+        Err(CommandError::usage(failure).into())
     }
 
     pub(super) fn at(&self, position: Position) -> Self {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::record::{Header, Record};
@@ -57,13 +56,14 @@ pub(super) async fn run(
         interruption = tracker.track(total, erasures) => Err(interruption),
     };
     let skipped = sender.close().await;
-    let Err(Interruption { exit, cause }) = outcome else { return Ok(skipped) };
+    let Err(interruption) = outcome else { return Ok(skipped) };
     tracker.save_or_warn().await;
     let what = format!("the replay stopped after {} of {total} events", tracker.position.get().events);
-    let skip = if exit == Exit::BadRow { "to skip rejected events, start a new replay with --skip-bad; " } else { "" };
+    let is_bad_row = interruption.exit == Exit::BadRow;
+    let skip = if is_bad_row { "to skip rejected events, start a new replay with --skip-bad; " } else { "" };
     let hint = Hint::new(skip).append(progress.resume_hint(entry.id));
-    let failure = Problem::new(codes::REPLAY_INTERRUPTED, what).cause(cause).hint(hint);
-    Err(CommandError::because(exit, failure))
+    let failure = Problem::new(codes::REPLAY_INTERRUPTED, what).hint(hint);
+    Err(interruption.into_error(failure))
 }
 
 /// Shows and stores the position.
@@ -91,7 +91,7 @@ impl Tracker<'_> {
             let saved = self.save().await;
             match &saved {
                 Ok(count) if *count > erasures => {
-                    let cause = "an event was erased meanwhile, so the rows must be read again".to_owned();
+                    let cause = "an event was erased meanwhile, so the rows must be read again".into();
                     return Interruption { exit: Exit::ForcedStop, cause };
                 }
                 Err(error) if was_saved => warn_unsaved(error),
@@ -121,5 +121,5 @@ impl Tracker<'_> {
 
 fn warn_unsaved(error: &PostgresError) {
     let what = "cannot store the progress, so a resumed replay would repeat more events";
-    output::warning(&Problem::new(codes::HISTORY_NOT_RECORDED, what).cause(chain(error)));
+    output::warning(&Problem::new(codes::HISTORY_NOT_RECORDED, what).because(error));
 }

@@ -33,7 +33,7 @@ pub(super) async fn check(settings: &Settings, request: &Request, tally: &Tally)
         let danger = Problem::new(codes::REPLAY_COMPACTED, what).cause(cause);
         if tally.topics.contains_key(topic) {
             let hint = "nothing was sent. Send the events to another topic with --to, or select others with --topic";
-            return Err(CommandError::because(Exit::SinkRefused, danger.hint(hint)));
+            return Err(CommandError::new(Exit::SinkRefused, danger.hint(hint)));
         }
         output::warning(&danger);
     }

@@ -20,7 +20,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Header, Headers, Record};
 use walpost_postgres::snapshot::stored::SortKey;
 
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 
 /// The size of the records that are sorted in memory.
 const RUN_BYTES: usize = if cfg!(test) { 1000 } else { 8 << 20 };
@@ -218,7 +218,7 @@ fn failed(error: &io::Error) -> CommandError {
     let failure = Problem::new(codes::REPLAY_SPOOL_FAILED, what)
         .cause(error.to_string())
         .hint("set TMPDIR to a writable directory with room for all records, or select a shorter period");
-    CommandError::because(Exit::Usage, failure)
+    CommandError::usage(failure)
 }
 
 #[cfg(test)]

@@ -137,10 +137,9 @@ impl<'a> Tally<'a> {
     pub(super) fn expect(&mut self, routed: Result<Record, RowError>) {
         let record = match routed {
             Ok(record) => record,
-            Err(RowError { reason }) => {
-                return self
-                    .report
-                    .add(Kind::Unpublishable, || Difference { detail: Some(reason), ..Difference::default() });
+            Err(error) => {
+                let difference = || Difference { detail: Some(error.to_string()), ..Difference::default() };
+                return self.report.add(Kind::Unpublishable, difference);
             }
         };
         let since_ms = self.topics.entry(Arc::clone(&record.topic)).or_insert(self.start_ms - MARGIN_MS);

@@ -2,7 +2,7 @@
 //! checkpoint and the relay's objects.
 
 use indicatif::HumanBytes;
-use walpost_core::diagnostics::failure::chain;
+
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
@@ -61,7 +61,7 @@ pub(super) async fn print_objects(context: &Context) {
                 lines.push(Line::new("objects", format!("{kind} {}", printable(&names.join(", ")))));
             }
         }
-        Err(error) => lines.push(Line::new("objects", format!("cannot be listed: {}", chain(&error)))),
+        Err(error) => lines.push(Line::new("objects", format!("cannot be listed: {}", error.problem().without_hint()))),
     }
     output::report_problem(&ProblemLines::of_lines(COLUMN, &lines));
 }

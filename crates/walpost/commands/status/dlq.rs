@@ -1,6 +1,8 @@
 //! Formats the counts of open dead letters for `walpost status`.
 
 use indicatif::HumanBytes;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::rows::Name;
 use walpost_postgres::dlq::admin::Tally;
 
@@ -10,7 +12,9 @@ use crate::output::counted;
 
 pub(super) fn text(status: &DlqStatus) -> String {
     match status {
-        DlqStatus::NoTable => "[dlq_table_missing] the table walpost.dead_letter does not exist".to_owned(),
+        DlqStatus::NoTable => {
+            Problem::new(codes::DLQ_TABLE_MISSING, "the table walpost.dead_letter does not exist").to_string()
+        }
         DlqStatus::Open(tally) if tally.summary.entries == 0 => "none".to_owned(),
         DlqStatus::Open(tally) => counts(tally),
         DlqStatus::Unreadable(_) => "unknown".to_owned(),
@@ -74,7 +78,7 @@ mod tests {
                 "[dlq_table_missing] the table walpost.dead_letter does not exist",
                 json!({ "exists": false }),
             ),
-            (DlqStatus::Unreadable("no".to_owned()), "unknown", Value::Null),
+            (DlqStatus::Unreadable(Problem::new(codes::UNEXPECTED, "no")), "unknown", Value::Null),
         ] {
             let serialized = serde_json::to_value(DeadLetters::new(&status)).unwrap();
             assert_eq!((super::text(&status).as_str(), serialized), (text, json));

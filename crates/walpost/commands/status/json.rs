@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::position;
 use walpost_postgres::admin::usage::Usage;
 use walpost_postgres::dlq::admin::Tally;

@@ -9,9 +9,11 @@ use std::time::Duration;
 use console::Term;
 use hyper::StatusCode;
 use tokio::signal::unix::{SignalKind, signal};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 
-use crate::commands::Outcome;
+use crate::commands::{Outcome, system_error};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::monitoring::endpoint::{self, FetchError};
@@ -30,12 +32,12 @@ const CUT_OFF: &str = "(for the rest, enlarge the terminal)";
 /// Prints the relay's status repeatedly, until SIGINT arrives or the output is closed.
 pub(crate) async fn watch(settings: Settings) -> Outcome {
     let Some(address) = settings.http().listen().and_then(endpoint::reachable) else {
-        let message = "[http_address_unknown] cannot watch the relay: http.listen is off or uses port 0; set it to a \
-                       fixed address, such as \"127.0.0.1:9464\"";
-        return Err(CommandError::with_message(Exit::Configuration, message));
+        let problem = Problem::new(codes::HTTP_ADDRESS_UNKNOWN, "cannot watch the relay")
+            .cause("http.listen is off or uses port 0")
+            .hint("set it to a fixed address, such as \"127.0.0.1:9464\"");
+        return Err(CommandError::new(Exit::Configuration, problem));
     };
-    let mut interrupt =
-        signal(SignalKind::interrupt()).map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| system_error(&error))?;
     tokio::select! {
         _ = interrupt.recv() => Ok(Exit::Success),
         outcome = refresh(&settings, address) => outcome,
@@ -80,10 +82,11 @@ fn top_of(frame: &str, rows: usize, columns: usize) -> String {
 
 async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<Line>, CommandError> {
     let unavailable = |reason: &str| {
-        let problem = format!("[relay_unresponsive] the relay does not respond at {address} ({reason}); retrying");
+        let what = format!("the relay does not respond at {address} ({reason})");
+        let problem = Problem::new(codes::RELAY_UNRESPONSIVE, what).hint("retrying");
         vec![
             Line::new("status", "unknown"),
-            Line::new("problem", problem),
+            Line::new("problem", problem.to_line()),
             Line::new("hint", Hint::new("to check the database, run: ").walpost("status")),
         ]
     };
@@ -93,7 +96,7 @@ async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<Line>, Co
         Err(FetchError::Unresponsive) => return Ok(unavailable("the request timed out")),
     };
     if response.status == StatusCode::UNAUTHORIZED {
-        return Err(CommandError::with_message(Exit::Configuration, endpoint::token_rejected(address).to_string()));
+        return Err(CommandError::new(Exit::Configuration, endpoint::token_rejected(address)));
     }
     Ok(match serde_json::from_slice::<Report>(&response.body.unwrap_or_default()) {
         Ok(report) if report.details.as_ref().is_none_or(|details| details.relay == settings.name()) => {

@@ -8,7 +8,6 @@ use walpost_core::router::Input;
 use walpost_core::router::outbox::{Outbox, Outboxes};
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
-
 use walpost_postgres::snapshot::row_reader::RowReader;
 use walpost_postgres::snapshot::stored::{Order, RowQuery, StoredRow};
 
@@ -104,7 +103,7 @@ impl Tables<'_> {
     /// Returns a row's record, if it is selected.
     pub(super) async fn route(&self, preview: &mut Preview, row: &StoredRow) -> Result<Option<Record>, SetupError> {
         let routed = preview::route_stored(preview, self.sql, row).await?;
-        let with_id = |error: RowError| RowError::new(format!("{} (id {:?})", error.reason, row.event_id));
+        let with_id = |error: RowError| RowError::new(Problem::from(error).about(format!("id {:?}", row.event_id)));
         let Some(mut record) = self.selected(routed.map(|routed| routed.map_err(with_id))) else { return Ok(None) };
         // A polling relay uses the row's ID as its position.
         let id = match row.sort_key {
@@ -118,7 +117,7 @@ impl Tables<'_> {
     /// Returns a record if it has a selected topic, and warns about a row that has no record.
     pub(super) fn selected(&self, routed: Option<Result<Record, RowError>>) -> Option<Record> {
         let warn = |error: &RowError| {
-            output::warning(&Problem::new(codes::TAIL_BAD_ROW, "a row cannot be published").cause(&error.reason));
+            output::warning(&Problem::new(codes::TAIL_BAD_ROW, "a row cannot be published").because(error));
         };
         routed?.inspect_err(warn).ok().filter(|record| self.options.selection.has_topic_of(record))
     }

@@ -2,8 +2,11 @@
 //! (`walpost-core`), and the producer properties (`walpost-kafka`). Each function takes raw values and returns settings
 //! or errors.
 
+use walpost_core::codes;
 use walpost_core::connect;
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::Problem;
+use walpost_core::problem::Reason;
 use walpost_core::router::{Connector, Mapping, Router};
 use walpost_core::util::options::OptionError;
 #[cfg(feature = "kafka")]
@@ -26,16 +29,16 @@ pub(super) type Validation<T> = Result<(T, Vec<Issue>), Vec<Issue>>;
 /// An error or a warning about one option, or about the whole section if `key` is `None`.
 pub(super) struct Issue {
     pub(super) key: Option<String>,
-    pub(super) reason: String,
+    pub(super) reason: Reason,
 }
 
 impl Issue {
-    fn for_section(reason: impl Into<String>) -> Self {
+    fn for_section(reason: impl Into<Reason>) -> Self {
         Self { key: None, reason: reason.into() }
     }
 
-    fn for_option(key: impl Into<String>, reason: String) -> Self {
-        Self { key: Some(key.into()), reason }
+    fn for_option(key: impl Into<String>, reason: impl Into<Reason>) -> Self {
+        Self { key: Some(key.into()), reason: reason.into() }
     }
 }
 
@@ -90,7 +93,7 @@ pub(super) fn router<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, connec
 fn with_variable_hints(mut errors: Vec<Issue>, pairs: &[(&str, &str)]) -> Vec<Issue> {
     for Issue { key, reason } in &mut errors {
         if let Some(hint) = key.as_deref().and_then(|option| variable_hint(option, pairs)) {
-            *reason = format!("{reason}; {hint}");
+            *reason = reason.clone().or_code(codes::CONFIG_INVALID_VALUE).also(hint).into();
         }
     }
     errors
@@ -129,8 +132,9 @@ fn with_combination_errors(mut errors: Vec<OptionError>, pairs: &[(&str, &str)],
 }
 
 /// Returns the error for the line below a DECIDE comment of `walpost import` or `walpost config new`.
-pub(in crate::config) fn undecided(option: &str) -> String {
-    format!("[config_import_undecided] {option} needs your decision; follow its DECIDE comment, then delete this line")
+pub(in crate::config) fn undecided(option: &str) -> Problem {
+    Problem::new(codes::CONFIG_IMPORT_UNDECIDED, format!("{option} needs your decision"))
+        .hint("follow its DECIDE comment, then delete this line")
 }
 
 /// Replaces the "unknown option" error with a specific one for each option that is left undecided.
@@ -138,13 +142,14 @@ fn explain_undecided(mut errors: Vec<Issue>, pairs: &[(&str, &str)]) -> Vec<Issu
     for Issue { key, reason } in &mut errors {
         let pair = pairs.iter().find(|(name, _)| key.as_deref() == Some(name));
         if let Some(option) = key.as_deref().and_then(|key| key.strip_prefix(options::DECIDE_PREFIX)) {
-            *reason = undecided(option);
+            *reason = undecided(option).into();
         } else if let Some(entry) = pair.and_then(|(name, value)| options::to_decide(name, value)) {
             *reason = format!(
                 "walpost does not support this Debezium option: {} Decide what consumers should receive without it, \
                  then delete this line",
                 entry.note
-            );
+            )
+            .into();
         }
     }
     errors
@@ -165,8 +170,8 @@ pub(super) fn kafka<'a>(
         explain_undecided(errors.collect(), &pairs)
     })?;
     // An imported configuration has that property, so only `check` and the relay's log mention it.
-    let is_usual = |warning: &&String| walpost_core::codes::KAFKA_AUTO_CREATE_TOPICS.is_code_of(warning);
-    let warnings = settings.warnings().iter().filter(|warning| !is_usual(warning)).map(Issue::for_section).collect();
+    let warnings = settings.warnings().iter().filter(|warning| warning.code != codes::KAFKA_AUTO_CREATE_TOPICS);
+    let warnings = warnings.cloned().map(Issue::for_section).collect();
     Ok((settings, warnings))
 }
 
@@ -238,8 +243,8 @@ pub(super) fn max_transaction_interval(_: Option<&super::Store>) -> Option<u64> 
 /// Rejects the `kafka` sink in a build without Kafka.
 #[cfg(not(feature = "kafka"))]
 pub(super) fn kafka<'a>(_: impl Iterator<Item = (&'a str, &'a str)>, _: usize, _: usize) -> Validation<KafkaSettings> {
-    let reason =
-        "[kafka_not_built_in] this binary was built without Kafka support; use a build with the `kafka` feature";
+    let reason = Problem::new(codes::KAFKA_NOT_BUILT_IN, "this binary was built without Kafka support")
+        .hint("use a build with the `kafka` feature");
     Err(vec![Issue::for_section(reason)])
 }
 

@@ -30,11 +30,14 @@ use crate::config::characters;
 use crate::config::environment::Environment;
 use crate::config::field::Field;
 use crate::config::finding::Findings;
+use crate::config::problems::{conflict, missing_key, out_of_range};
 use crate::config::raw;
 use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Property, Text};
 use crate::config::{Omitted, Purpose, log_filter, spelling};
 use crate::destinations::SinkType;
+use walpost_core::codes;
+use walpost_core::problem::Reason;
 use walpost_core::util::topic_name;
 
 /// The upper bound for durations: one year.
@@ -110,11 +113,11 @@ struct Conversion<'a> {
 }
 
 impl Conversion<'_> {
-    fn error<T>(&mut self, field: &Field<T>, reason: impl Into<String>) {
+    fn error<T>(&mut self, field: &Field<T>, reason: impl Into<Reason>) {
         self.findings.error(&field.key, field.place, reason);
     }
 
-    fn warn<T>(&mut self, field: &Field<T>, reason: impl Into<String>) {
+    fn warn<T>(&mut self, field: &Field<T>, reason: impl Into<Reason>) {
         self.findings.warn(&field.key, field.place, reason);
     }
 
@@ -137,8 +140,8 @@ impl Conversion<'_> {
             // The invalid or misspelled key has already been reported.
             None if self.findings.has_error_for(&sink.r#type.key) || self.findings.has_error_for("sink") => None,
             None => {
-                let reason = "[config_missing_key] the sink type is missing; set type = \"kafka\" under [sink], or \
-                              another type from `walpost man --read destinations`";
+                let reason = missing_key("the sink type is missing")
+                    .hint("set type = \"kafka\" under [sink], or another type from `walpost man --read destinations`");
                 self.findings.error(&sink.r#type.key, sink.place, reason);
                 None
             }
@@ -148,11 +151,8 @@ impl Conversion<'_> {
                 kafka.map(|kafka| adapters::with_redating(kafka, names_timestamp_column)).map(Sink::Kafka)
             }
             Some(kind) if sink.kafka.is_set() || sink.topic_creation.is_set() => {
-                let reason = format!(
-                    "[config_conflict] this section does not apply to the {:?} sink; \
-                     remove it, or set type = \"kafka\"",
-                    kind.word()
-                );
+                let reason = conflict(format!("this section does not apply to the {:?} sink", kind.word()))
+                    .hint("remove it, or set type = \"kafka\"");
                 self.error(if sink.kafka.is_set() { &sink.kafka } else { &sink.topic_creation }, reason);
                 None
             }
@@ -213,10 +213,8 @@ impl Conversion<'_> {
             let field = if retry.max_ms.is_set() { &retry.max_ms } else { &retry.initial_ms };
             self.error(
                 field,
-                format!(
-                    "[config_conflict] retry.initial_ms ({initial} ms) exceeds retry.max_ms ({max} ms); \
-                     lower initial_ms or raise max_ms"
-                ),
+                conflict(format!("retry.initial_ms ({initial} ms) exceeds retry.max_ms ({max} ms)"))
+                    .hint("lower initial_ms or raise max_ms"),
             );
             return None;
         }
@@ -272,7 +270,10 @@ impl Conversion<'_> {
         if (min..=max).contains(&millis) {
             return Some(field.value.into());
         }
-        self.error(field, format!("[config_out_of_range] {millis} is out of range; use {min} to {max} milliseconds"));
+        self.error(
+            field,
+            out_of_range(format!("{millis} is out of range")).hint(format!("use {min} to {max} milliseconds")),
+        );
         None
     }
 
@@ -284,7 +285,7 @@ impl Conversion<'_> {
 
     fn at_least_one(&mut self, field: &Field<u64>) -> Option<u64> {
         if field.value == 0 {
-            self.error(field, "[config_out_of_range] the value must be at least 1");
+            self.error(field, out_of_range("the value must be at least 1"));
             return None;
         }
         Some(field.value)
@@ -310,11 +311,11 @@ impl Conversion<'_> {
                 for issue in errors {
                     let (key, place) = locate(&issue);
                     let property = properties.iter().find(|property| Some(&property.name) == issue.key.as_ref());
-                    let reason = match property.and_then(|property| characters::surroundings(&property.value)) {
-                        Some(cause) => format!("{}; note that the value {cause}", issue.reason),
-                        None => issue.reason,
-                    };
-                    self.findings.error(key, place, reason);
+                    let mut problem = issue.reason.or_code(codes::CONFIG_INVALID_VALUE);
+                    if let Some(padding) = property.and_then(|property| characters::surroundings(&property.value)) {
+                        problem = problem.also(format!("note that the value {padding}"));
+                    }
+                    self.findings.error(key, place, problem);
                 }
                 None
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, raise};
 use walpost_core::util::options::OptionError;
@@ -221,7 +222,8 @@ impl Destination {
 pub(super) fn build(kind: &Kind, values: &Values) -> Result<Arc<dyn walpost_sink::Destination>, OptionError> {
     let name = kind.name;
     let Some(build) = kind.build else {
-        let reason = format!("[destination_not_built_in] this build lacks the {name} sink; add --features {name}");
+        let reason = Problem::new(codes::DESTINATION_NOT_BUILT_IN, format!("this build lacks the {name} sink"))
+            .hint(format!("add --features {name}"));
         return Err(OptionError::new("", reason));
     };
     build(values)
@@ -239,6 +241,6 @@ mod tests {
     #[test]
     fn missing_feature_is_named() {
         let error = build(&Kind { build: None, ..walpost_nats::KIND }, &Values::default()).err().unwrap();
-        assert!(error.reason.ends_with("add --features nats"), "{error}");
+        assert!(error.reason.to_string().ends_with("add --features nats"), "{error}");
     }
 }

@@ -4,12 +4,15 @@
 use std::io;
 use std::path::Path;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::client::connection::TlsMode;
 
 use crate::config::environment::Environment;
 use crate::config::field::Field;
 use crate::config::finding::Findings;
+use crate::config::problems::unreadable_file;
 use crate::config::value::{Properties, Property};
 use crate::config::{characters, interpolate, raw};
 
@@ -54,7 +57,8 @@ pub(super) fn check_kafka_tls(section: &Field<Properties<true>>, env: &dyn Envir
 pub(super) fn read_secret(path: &Field<String>, env: &dyn Environment, findings: &mut Findings) -> Option<String> {
     let file = path.value.as_str();
     if env.is_readable_by_all(Path::new(file)) {
-        let reason = format!("[config_secret_exposed] {file} is world-readable; run `chmod 600 {file}`");
+        let reason = Problem::new(codes::CONFIG_SECRET_EXPOSED, format!("{file} is world-readable"))
+            .hint(format!("run `chmod 600 {file}`"));
         findings.warn(&path.key, path.place, reason);
     }
     match interpolate::read_value(file, env) {
@@ -69,19 +73,12 @@ pub(super) fn read_secret(path: &Field<String>, env: &dyn Environment, findings:
         Err(cause) => {
             // A value without a directory may be the secret itself.
             let file = if file.contains('/') { crate::input::shown(Path::new(file)) } else { "the file".to_owned() };
-            let reason = format!(
-                "[config_file_unreadable] cannot read {file}: {cause}; \
-                 check that it exists and that this user can read it"
-            );
-            findings.error(&path.key, path.place, reason);
+            findings.error(&path.key, path.place, unreadable_file(file, &cause));
             None
         }
     }
 }
 
-pub(super) fn unreadable(path: &Path, cause: &io::Error) -> String {
-    format!(
-        "[config_file_unreadable] cannot read {}: {cause}; check that it exists and that this user can read it",
-        crate::input::shown(path)
-    )
+pub(super) fn unreadable(path: &Path, cause: &io::Error) -> Problem {
+    unreadable_file(crate::input::shown(path), cause)
 }

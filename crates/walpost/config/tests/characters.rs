@@ -7,7 +7,7 @@ const KAFKA: &str = "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers
 #[test]
 fn error_names_the_quotes_around_a_property() {
     let errors = parse_fake(&with("", &format!("{KAFKA}\"compression.type\" = '\"lz4\"'"))).unwrap_err();
-    assert!(errors[0].reason.contains("quotes around it"), "{errors:?}");
+    assert!(errors[0].problem.to_string().contains("quotes around it"), "{errors:?}");
 }
 
 #[test]
@@ -21,7 +21,7 @@ fn padded_passwords_are_kept_with_a_warning() {
             [("hunter2 \n", Some("ends with a space")), ("'hunter2'", Some("quotes")), ("hunter 2\r\n", None)]
         {
             let warnings = parse(&text, false, &Fake::default().with_file("/pw", content)).unwrap().warnings;
-            let reasons: String = warnings.iter().map(|warning| warning.reason.as_str()).collect();
+            let reasons: String = warnings.iter().map(|warning| warning.problem.to_string()).collect();
             assert!(named.map_or(reasons.is_empty(), |named| reasons.contains(named)), "{content}: {reasons}");
             assert!(!reasons.contains("hunter"), "{reasons}");
         }
@@ -35,5 +35,5 @@ fn final_line_break_of_a_variable_is_ignored_except_in_a_password() {
     let loaded = parse(&with("", ""), false, &env).unwrap();
     assert_eq!(loaded.settings.source().slot().as_str(), "orders");
     let [warning] = &loaded.warnings[..] else { panic!("{:?}", loaded.warnings) };
-    assert!(warning.key == "PGPASSWORD" && warning.reason.contains("line break"), "{warning}");
+    assert!(warning.key == "PGPASSWORD" && warning.problem.to_string().contains("line break"), "{warning}");
 }

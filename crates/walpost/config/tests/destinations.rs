@@ -29,7 +29,10 @@ fn each_mistake_gives_one_error_at_its_key() {
         (webhook("[reconcile]\ninterval_ms = '1h'"), "reconcile.interval_ms", "cannot read events back"),
     ] {
         let errors = parse_fake(&text).unwrap_err();
-        assert!(matches!(&errors[..], [error] if error.key == key && error.reason.contains(reason)), "{errors:?}");
+        assert!(
+            matches!(&errors[..], [error] if error.key == key && error.problem.to_string().contains(reason)),
+            "{errors:?}"
+        );
     }
 }
 

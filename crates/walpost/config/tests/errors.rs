@@ -47,7 +47,8 @@ format = "xml"
         "4:1: source.url: [config_invalid_value] … postgres://",
         "5:1: source.slot: [config_invalid_value] … \"My-Slot\"",
         "6:1: source.publication: [config_invalid_value]",
-        "7:11: source.sslmode: [config_invalid_value] … \"verify_full\" … disable, allow, prefer, require, verify-ca, verify-full … \"verify-full\"",
+        "7:11: source.sslmode: [config_invalid_value] … \"verify_full\" … disable, allow, prefer, require, verify-ca, \
+         verify-full … \"verify-full\"",
         "8:1: source.wal_sender_timeout_ms: [config_out_of_range] … 10",
         "9:1: source.slto: [config_unknown_key] … `slot`",
         "11:1: outbox[0].table: [config_invalid_value] … `my-outbox` … `-`",
@@ -187,7 +188,8 @@ fn rejects_conflicting_and_incomplete_keys() {
         (
             with(
                 "",
-                "[checkpoint]\nstore = \"kafka\"\n[dead_letter]\nstore = \"postgres\"\non_bad_row = \"stop\"\non_closed_route = \"dead_letter\"",
+                "[checkpoint]\nstore = \"kafka\"\n[dead_letter]\nstore = \"postgres\"\non_bad_row = \
+                      \"stop\"\non_closed_route = \"dead_letter\"",
             ),
             "dead_letter.store: [config_conflict] … \"kafka\"",
         ),
@@ -196,7 +198,8 @@ fn rejects_conflicting_and_incomplete_keys() {
         (
             with(
                 "",
-                "[checkpoint]\nstore = \"kafka\"\n[dead_letter]\ntopic = \"walpost.checkpoint\"\n[sink]\ntype = \"kafka\"\nkafka.\"bootstrap.servers\" = \"h\"",
+                "[checkpoint]\nstore = \"kafka\"\n[dead_letter]\ntopic = \"walpost.checkpoint\"\n[sink]\ntype = \
+                      \"kafka\"\nkafka.\"bootstrap.servers\" = \"h\"",
             ),
             "dead_letter.topic: [config_conflict]",
         ),
@@ -373,7 +376,8 @@ fn rejects_unreadable_tls_files() {
         with(
             "",
             &format!(
-                "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \"h\"\n\"security.protocol\" = \"ssl\"\n{line}"
+                "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \
+                           \"h\"\n\"security.protocol\" = \"ssl\"\n{line}"
             ),
         )
     };

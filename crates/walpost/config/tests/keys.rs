@@ -157,7 +157,7 @@ fn every_router_option_changes_the_settings() {
         });
         // An option may instead be rejected as not implemented yet.
         let is_rejected = one.as_ref().is_err_and(|errors| {
-            errors.iter().all(|error| error.key.contains(option.name) && error.reason.contains(" yet"))
+            errors.iter().all(|error| error.key.contains(option.name) && error.problem.to_string().contains(" yet"))
         });
         assert!(one != other || is_rejected, "{} changes nothing: {one:?}", option.name);
     }

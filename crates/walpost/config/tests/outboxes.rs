@@ -28,7 +28,7 @@ fn rejects_invalid_sections() {
         ("[sink]\ntype = \"null\"\n[sink.topic_creation]", "does not apply"),
     ] {
         let errors = parse_fake(&with("", sections)).map(drop).unwrap_err();
-        assert!(errors.len() == 1 && errors[0].reason.contains(part), "{sections}: {errors:?}");
+        assert!(errors.len() == 1 && errors[0].problem.to_string().contains(part), "{sections}: {errors:?}");
     }
 }
 
@@ -51,7 +51,7 @@ fn time_zone_is_validated_and_covers_the_tables_of_a_pattern() {
         assert_eq!(tables.each_ref().map(|table| settings.time_zone(table)), [None, Some("Asia/Kolkata"), None]);
     }
     let errors = parse_fake(&text.replace("asia/", "")).map(drop).unwrap_err();
-    assert!(errors.len() == 1 && errors[0].reason.contains("not a time zone"), "{errors:?}");
+    assert!(errors.len() == 1 && errors[0].problem.to_string().contains("not a time zone"), "{errors:?}");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn rejects_invalid_steps_without_printing_secrets() {
         ("[redaction]\nhash_key_file = \"/a.key\"\nencryption_key_file = \"/b.key\"".to_owned(), "also an encryption"),
     ] {
         let errors = parse(&with("", &sections), false, &env).map(drop).expect_err(&sections);
-        let text: String = errors.iter().map(|error| format!("{}: {}\n", error.key, error.reason)).collect();
+        let text: String = errors.iter().map(|error| format!("{}: {}\n", error.key, error.problem)).collect();
         assert!(errors.len() == 1 && text.contains(part) && !text.contains("pearl"), "{sections}\n{text}");
     }
 }
@@ -111,9 +111,12 @@ fn warns_about_a_redaction_path_that_no_contract_has() {
             format!("contract.directory = 'examples/contracts'\nredact = [{{ path = '{path}', action = 'drop' }}]");
         parse_fake(&with("", &sections)).unwrap().warnings
     };
-    assert!(warnings("$.total.currency").is_empty() && warnings("$.total.curency")[0].reason.contains("\"curency\""));
+    assert!(
+        warnings("$.total.currency").is_empty()
+            && warnings("$.total.curency")[0].problem.to_string().contains("\"curency\"")
+    );
     assert!(warnings("$..currency").is_empty() && warnings("$.items[*].quantity").is_empty());
-    assert!(warnings("$.currency")[0].reason.contains("[redaction_unmatched]"));
+    assert!(warnings("$.currency")[0].problem.to_string().contains("[redaction_unmatched]"));
 }
 
 #[test]
@@ -126,7 +129,7 @@ fn warns_about_data_that_bypasses_the_redaction_rules() {
     {
         let warnings = parse_fake(&with("", &sections)).unwrap().warnings;
         assert_eq!(
-            warnings.iter().any(|warning| warning.reason.contains("[redaction_incomplete]")),
+            warnings.iter().any(|warning| warning.problem.to_string().contains("[redaction_incomplete]")),
             warns,
             "{sections}"
         );
@@ -139,7 +142,7 @@ fn plain_keys_are_other_spellings_of_router_options() {
         let file =
             format!("[source]\nurl = 'postgres://a@b/c'\n[sink]\ntype = 'stdout'\n[[outbox]]\ntable = 'a.b'\n{keys}");
         let options = |loaded: Loaded| loaded.settings.outboxes()[0].router.mapping().clone();
-        parse_fake(&file).map(options).map_err(|errors| format!("{errors:?}"))
+        parse_fake(&file).map(options).map_err(|errors| errors.iter().map(ToString::to_string).collect::<String>())
     };
     for (plain, option) in [
         ("topic = '{schema}.{route}'", "route.topic.replacement = '${schema}.${routedByValue}'"),
@@ -182,6 +185,6 @@ fn automatic_fill_is_refused_where_it_could_lose_events_or_break_a_promise() {
         ("[guard]\ndrop_slot = true\nrows_are_kept = true\nmax_retained_wal = \"1GiB\"", "guard.drop_slot"),
     ] {
         let errors = parse_fake(&with("on_slot_lost = \"fill\"", sections)).map(drop).unwrap_err();
-        assert!(errors.len() == 1 && errors[0].reason.contains(part), "{sections}: {errors:?}");
+        assert!(errors.len() == 1 && errors[0].problem.to_string().contains(part), "{sections}: {errors:?}");
     }
 }

@@ -67,7 +67,7 @@ fn errors_name_the_variable() {
     ] {
         let errors = parse(MINIMAL, false, &env(&[(name, value)])).unwrap_err();
         assert!(
-            errors[0].key.contains(name) && errors[0].place.is_none() && errors[0].reason.contains(part),
+            errors[0].key.contains(name) && errors[0].place.is_none() && errors[0].problem.to_string().contains(part),
             "{errors:?}"
         );
     }

@@ -50,7 +50,7 @@ fn refuses_what_could_change_or_leak_a_record() {
         ),
     ] {
         let errors = parse_fake(&with("", &lines.join("\n"))).err().unwrap_or_else(|| panic!("accepted: {lines:?}"));
-        assert!(errors.iter().any(|error| error.reason.contains(expected)), "{lines:?}: {errors:?}");
+        assert!(errors.iter().any(|error| error.problem.to_string().contains(expected)), "{lines:?}: {errors:?}");
     }
 }
 
@@ -59,7 +59,7 @@ fn only_poll_mode_refuses_its_own_columns() {
     let body = "body = { tries = '{attempt_count}' }";
     assert!(parse_fake(&with("", body)).is_ok());
     let errors = parse_fake(&with("mode = 'poll'", body)).unwrap_err();
-    assert!(errors[0].reason.contains("poll mode changes the column \"attempt_count\""), "{errors:?}");
+    assert!(errors[0].problem.to_string().contains("poll mode changes the column \"attempt_count\""), "{errors:?}");
     assert!(parse_fake(&with("mode = 'poll'", "headers = { event_type = '{kind}' }")).is_ok());
 }
 
@@ -67,7 +67,7 @@ fn only_poll_mode_refuses_its_own_columns() {
 fn warns_about_a_column_that_no_path_redacts() {
     let warnings = |body: &str| parse_fake(&with("", &format!("{body}\n{HIDE_EMAIL}"))).unwrap().warnings;
     assert_eq!(warnings("body = { id = '{id}', type = '{type}', data = '{payload}' }"), []);
-    assert!(warnings("body = { to = '{recipient}' }")[0].reason.starts_with("[redaction_incomplete]"));
+    assert!(warnings("body = { to = '{recipient}' }")[0].problem.to_string().starts_with("[redaction_incomplete]"));
 }
 
 #[test]

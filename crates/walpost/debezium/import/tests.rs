@@ -444,7 +444,7 @@ fn unsupported_option_that_changes_records_blocks_the_file() {
         );
         let errors = errors(&imported.toml);
         assert_eq!(errors.len(), 1, "{errors:?}");
-        assert!(errors[0].reason.contains(reason), "{line}: {}", errors[0]);
+        assert!(errors[0].problem.to_string().contains(reason), "{line}: {}", errors[0]);
     }
 }
 
@@ -496,7 +496,7 @@ fn reports_missing_topic_prefix() {
     let unwrapped = imported.toml.replace("\n# ", " ");
     assert!(unwrapped.contains("CHECK topic.prefix: not set"), "{}", imported.toml);
     let errors = errors(&imported.toml);
-    assert!(errors.len() == 1 && errors[0].reason.contains("topic.prefix"), "{errors:?}");
+    assert!(errors.len() == 1 && errors[0].problem.to_string().contains("topic.prefix"), "{errors:?}");
     assert!(!import_json(PREFIX).toml.contains("CHECK topic.prefix"));
 }
 

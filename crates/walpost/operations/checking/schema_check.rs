@@ -9,7 +9,7 @@
 
 pub(crate) mod local_time;
 
-use walpost_core::codes;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::pgoutput::{Column, Relation};
 use walpost_core::router::outbox::Outbox;
@@ -75,7 +75,7 @@ pub(crate) fn mismatches(outbox: &Outbox, table: &Table, publications: &[Publica
     let binding = outbox.router.bind(&relation, &table.description);
     let mut findings = Vec::new();
     for error in binding.errors() {
-        let finding = Finding::parse(codes::COLUMN_MISSING, &subject, &error.reason).also(remedy);
+        let finding = Finding::of(Severity::Error, &subject, &*error.problem).also(remedy);
         let is_about_key = binding.key_error() == Some(error);
         findings.push(if is_about_key {
             finding.also("for records without a key, set has_key = false")

@@ -3,19 +3,25 @@
 use std::sync::Arc;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::position::{Identity, Timeline};
 use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::Header;
 use walpost_core::record::Record;
+use walpost_core::util::options::OptionError;
 use walpost_sink::{Connection, ErrorKind, Message, SendError};
 
 use crate::config::settings::{Destination, Settings};
 
 pub(crate) async fn connect(destination: &Destination) -> Result<Arc<dyn Connection>, SendError> {
-    destination.build().map_err(|error| SendError::new(ErrorKind::Denied, error.to_string()))?.connect().await
+    destination.build().map_err(invalid_option)?.connect().await
+}
+
+fn invalid_option(error: OptionError) -> SendError {
+    let message = error.reason.or_code(codes::DESTINATION_DENIED).about(error.option);
+    SendError { kind: ErrorKind::Denied, message: Box::new(message) }
 }
 
 /// Checks these topics. With `prefixes`, it also runs the [tests before use](Connection::check_before_use).
@@ -43,7 +49,7 @@ pub(crate) async fn findings(
 pub(crate) fn validate(settings: &Settings, record: &Record) -> Result<(), RowError> {
     let Some(Ok(destination)) = settings.destination().map(Destination::build) else { return Ok(()) };
     let message = Message { record: Arc::new(record.clone()), relay: settings.name().into() };
-    destination.validate(&message).map_err(|error| RowError::new(error.message.to_string()))
+    destination.validate(&message).map_err(|error| RowError::new(*error.message))
 }
 
 /// Fails if the destination refuses a plain record only because of this header.

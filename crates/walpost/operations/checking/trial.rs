@@ -13,10 +13,10 @@ use rows::Sample;
 use tokio::time::Instant;
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::{Kind, oid};
-use walpost_core::diagnostics::code;
-use walpost_core::diagnostics::finding::Severity;
 use walpost_core::diagnostics::route_error::RouteError;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::record::Record;
 use walpost_core::router::json_field::Source;
@@ -195,12 +195,10 @@ impl TableTrial<'_> {
                     "to try some, run this command as a role with SELECT on it",
                 )
             }
-            Unsampled::Failed(reason) => Finding::warning(
-                codes::ROWS_NOT_TRIED,
-                &self.subject,
-                format!("no rows were tried: {reason}"),
-                "try again",
-            ),
+            Unsampled::Failed(problem) => {
+                Finding::warning(codes::ROWS_NOT_TRIED, &self.subject, "no rows were tried", "try again")
+                    .because(problem)
+            }
         }
     }
 
@@ -209,7 +207,7 @@ impl TableTrial<'_> {
             return;
         }
         let mut topics = BTreeSet::new();
-        let mut failures: BTreeMap<String, (usize, String)> = BTreeMap::new();
+        let mut failures: BTreeMap<&str, (usize, RowError)> = BTreeMap::new();
         let mut waiting = None;
         let mut passed = 0;
         let mut tombstones = 0;
@@ -227,8 +225,7 @@ impl TableTrial<'_> {
                     timestamps.push(record.timestamp_ms);
                 }
                 Err(RouteError::Rejected(error)) => {
-                    let cause = code::split(&error.reason).0.unwrap_or_default().to_owned();
-                    failures.entry(cause).or_insert((0, error.reason)).0 += 1;
+                    failures.entry(error.problem.code.name()).or_insert((0, error)).0 += 1;
                 }
                 Err(RouteError::Pending(pending)) => waiting = Some(pending),
                 Err(RouteError::Filtered) => filtered += 1,
@@ -238,18 +235,16 @@ impl TableTrial<'_> {
         trial.findings.extend(self.dated_ahead(sample, &timestamps));
         let rows = &sample.description;
         let severity = if passed == 0 { Severity::Error } else { Severity::Warning };
-        for (count, reason) in failures.into_values().take(MAX_LISTED) {
+        for (count, error) in failures.into_values().take(MAX_LISTED) {
             let message = format!("{count} of {rows} would fail");
-            trial
-                .findings
-                .push(Finding::new(severity, codes::ROWS_WOULD_FAIL, &self.subject, message, "").because(&reason));
+            let finding = Finding::new(severity, codes::ROWS_WOULD_FAIL, &self.subject, message, "");
+            trial.findings.push(finding.because(&*error.problem));
         }
         if let Some(pending) = waiting {
             let message = format!("some of {rows} would wait");
             let severity = if pending.is_missing { severity } else { Severity::Warning };
-            trial.findings.push(
-                Finding::new(severity, codes::ROWS_WOULD_WAIT, &self.subject, message, "").because(&pending.reason),
-            );
+            let finding = Finding::new(severity, codes::ROWS_WOULD_WAIT, &self.subject, message, "");
+            trial.findings.push(finding.because(&*pending.problem));
         }
         trial.findings.extend(self.tombstones(sample, tombstones));
         if keyless < passed {
@@ -328,11 +323,9 @@ impl TableTrial<'_> {
         match rows::size_limit(self.settings.sink()).filter(|limit| bytes > *limit) {
             None => Ok(record),
             Some(limit) => {
-                let reason = format!(
-                    "[record_too_large] a record has {bytes} bytes, but message.max.bytes is {limit}; raise \
-                     \"message.max.bytes\" under [sink.kafka], and the topic's max.message.bytes"
-                );
-                Err(RowError::new(reason).into())
+                let what = format!("a record has {bytes} bytes, but message.max.bytes is {limit}");
+                let hint = "raise \"message.max.bytes\" under [sink.kafka], and the topic's max.message.bytes";
+                Err(RowError::new(Problem::new(codes::RECORD_TOO_LARGE, what).hint(hint)).into())
             }
         }
     }
@@ -393,7 +386,7 @@ pub(crate) fn constant_headers(settings: &Settings) -> Vec<Finding> {
                 let subject = format!("outbox {}, header {name}", outbox.table);
                 findings.push(
                     Finding::error(codes::ROWS_WOULD_FAIL, subject, "every event would fail", "")
-                        .because(&error.reason),
+                        .because(&*error.problem),
                 );
             }
         }

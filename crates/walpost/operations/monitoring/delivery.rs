@@ -11,6 +11,8 @@ use std::time::Duration;
 pub(crate) use dead_letters::OpenDeadLetters;
 use slot::SlotWatch;
 use tokio::time::{Instant, sleep};
+use walpost_core::dlq::deferral::Deferred;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::admin::inspect::slot_state;
@@ -74,10 +76,10 @@ pub(crate) enum Unsettled {
     Backfill,
     /// Dead letters that an operator has marked to be replayed or dropped.
     Marks,
-    /// Rows that wait in the DLQ with this reason.
-    Deferred(String),
-    /// The slot has unconfirmed WAL, which was not decoded for this reason.
-    Unknown(String),
+    /// Rows that wait in the DLQ for their route to open.
+    Deferred(Deferred),
+    /// The slot has unconfirmed WAL, which was not decoded for the reason on this line.
+    Unknown(Hint),
 }
 
 impl Watch {
@@ -176,11 +178,12 @@ impl Watch {
     }
 
     /// In poll mode, returns why the first row that waits for a retry has failed.
-    pub(crate) async fn retry_reason(&mut self) -> Result<Option<String>, SetupError> {
+    pub(crate) async fn retry_reason(&mut self) -> Result<Option<Problem>, SetupError> {
         let sql = self.take_session().await?;
         let Some(Source::Table { table, .. }) = &self.source else { return Ok(None) };
+        let Some(polled) = Polled::of(&self.settings) else { return Ok(None) };
         let reasons = table.retry_reasons(&sql).await?;
-        Ok(reasons.into_iter().next().map(|first| first.reason))
+        Ok(reasons.first().map(|first| polled.retry_problem(first)))
     }
 
     /// Waits until the next look is due. The first ones come sooner, so that they prolong a short wait by only a tenth.
@@ -221,26 +224,23 @@ pub(crate) fn no_relay(settings: &Settings) -> &'static str {
 }
 
 impl Unsettled {
-    /// Returns the line that `Display` writes, with the commands of a stored reason or an error message typed.
+    /// Returns the line that `Display` writes, with its commands still typed.
     pub(crate) fn to_line(&self) -> Hint {
         match self {
-            Self::Deferred(_) | Self::Unknown(_) => Hint::parse(&self.to_string()),
-            _ => Hint::new(self.to_string()),
+            Self::Event { age, .. } => {
+                Hint::new(format!("the oldest pending event was committed {} s ago", age.as_secs()))
+            }
+            Self::Row(id) => Hint::new(format!("row {id} is not published yet")),
+            Self::Backfill => Hint::new("a backfill has not finished"),
+            Self::Marks => Hint::new("dead letters are marked to be replayed or dropped"),
+            Self::Deferred(deferred) => Hint::new("events are deferred: ").append(deferred.problem().to_line()),
+            Self::Unknown(line) => line.clone(),
         }
     }
 }
 
 impl fmt::Display for Unsettled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Event { age, .. } => {
-                write!(f, "the oldest pending event was committed {} s ago", age.as_secs())
-            }
-            Self::Row(id) => write!(f, "row {id} is not published yet"),
-            Self::Backfill => f.write_str("a backfill has not finished"),
-            Self::Marks => f.write_str("dead letters are marked to be replayed or dropped"),
-            Self::Deferred(reason) => write!(f, "events are deferred: {reason}"),
-            Self::Unknown(reason) => f.write_str(reason),
-        }
+        self.to_line().fmt(f)
     }
 }

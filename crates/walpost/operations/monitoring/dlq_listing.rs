@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
+use walpost_core::problem::Problem;
 use walpost_core::rows::Reason;
 use walpost_postgres::poll::Blocking;
 
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
-use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::rows::dead_letters::{name_of, reason_of, reason_of_polled};
 use crate::operations::setting_up::polled::Polled;
@@ -27,23 +28,21 @@ pub(crate) fn cache(settings: &Settings) -> ListingCache {
     let is_topic = matches!(settings.dead_letter().store(), DlqStoreKind::Kafka(_));
     let settings = settings.clone();
     ListingCache::new(Duration::from_secs(if is_topic { 60 } else { 10 }), move || {
-        load(&settings).unwrap_or_else(|error| {
-            let message = format!("[dlq_unreadable] cannot read the dead letters: {}", error.coded_message());
-            Listing { rows: Vec::new(), error: Some(shortened(&message)) }
-        })
+        load(&settings)
+            .unwrap_or_else(|problem| Listing { rows: Vec::new(), error: Some(shortened(&problem.to_string())) })
     })
 }
 
-fn load(settings: &Settings) -> Result<Listing, CommandError> {
+fn load(settings: &Settings) -> Result<Listing, Problem> {
+    let unreadable = || Problem::new(codes::DLQ_UNREADABLE, "cannot read the dead letters");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    let runtime = runtime.map_err(|error| unreadable().cause(error))?;
     let outcome = runtime.block_on(async { tokio::time::timeout(TIMEOUT, query(settings)).await });
     runtime.shutdown_timeout(Duration::from_secs(2));
-    let timed_out = || Listing {
-        rows: Vec::new(),
-        error: Some(format!("[dlq_unreadable] cannot read the dead letters: no response in {} s", TIMEOUT.as_secs())),
-    };
-    Ok(outcome.unwrap_or_else(|_| Ok(timed_out()))?)
+    match outcome {
+        Ok(listing) => listing.map_err(|error| unreadable().because(error)),
+        Err(_) => Err(unreadable().cause(format!("no response in {} s", TIMEOUT.as_secs()))),
+    }
 }
 
 async fn query(settings: &Settings) -> Result<Listing, SetupError> {
@@ -66,7 +65,7 @@ async fn query(settings: &Settings) -> Result<Listing, SetupError> {
         let rejected = Filter { causes: vec![CauseKind::Row], ..filter };
         rows.extend(admin.list(&rejected, after).await.map_err(SetupError::Dlq)?);
     }
-    let error = admin.warnings().first().map(|warning| shortened(warning));
+    let error = admin.warnings().first().map(|warning| shortened(&warning.to_string()));
     Ok(Listing { rows: rows.into_iter().map(from_store).collect(), error })
 }
 

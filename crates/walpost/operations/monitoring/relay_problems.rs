@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use walpost_core::codes::{self, Code};
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
@@ -64,8 +65,14 @@ impl StoredProblem {
         let subject = self.topic.as_ref().map(|topic| format!("the topic {topic:?}")).unwrap_or_default();
         let advice = cause.and_then(|cause| cause.entry().advice).or(code.entry().advice);
         let hint = advice.map_or("read the relay's log", |advice| advice.next_step);
-        let cause = cause.map(|cause| format!("{cause} {}", meaning(cause)));
-        Finding { cause, ..Finding::error(code, subject, message, hint) }
+        let mut finding = Finding::error(code, subject, message, hint);
+        if let Some(cause) = cause {
+            finding = finding.because(Problem::new(cause, meaning(cause)));
+        }
+        if let Some(topic) = &self.topic {
+            finding = finding.of_topic(topic);
+        }
+        finding
     }
 }
 
@@ -94,6 +101,6 @@ mod tests {
         let [held, later] = [0, 1].map(|index| record.problems[index].finding(now));
         assert_eq!(held.summary(), "the topic \"orders\": delivery has been stopped at one event for 5 s");
         assert_eq!(Vec::from_iter(held.codes_of_cause()), [codes::TOPIC_MISSING]);
-        assert_eq!(later.message, "the relay has reported \"of_a_later_release\" for 6 s");
+        assert_eq!(later.what, "the relay has reported \"of_a_later_release\" for 6 s");
     }
 }

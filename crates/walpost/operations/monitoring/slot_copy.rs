@@ -17,8 +17,7 @@ use walpost_postgres::wal::temporary::TemporarySlot;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::error::SetupError;
-use crate::operations::error::start_error;
+use crate::operations::error::{SetupError, start_error, start_problem};
 use crate::operations::recovering::continuity::{open_gaps, record_gaps};
 use crate::operations::recovering::lost_slot::unfinished;
 use crate::operations::rows::lineage::Lineage;
@@ -50,7 +49,7 @@ pub(crate) async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result
         let refusal = Problem::new(codes::PRUNE_UNPROVEN, "cannot prove that any row was published")
             .cause(format!("there is no checkpoint in {place}, so a recreated or advanced slot would go unnoticed"))
             .hint("run this command where it can read the relay's checkpoint, or start the relay first");
-        return Err(CommandError::because(Exit::SourceRefused, refusal).into());
+        return Err(CommandError::refusal(refusal).into());
     }
     if settings.checkpoint().is_beside_the_slot()
         && !origin::is_own(sql, settings, &server, checkpoint.as_ref()).await?
@@ -58,7 +57,7 @@ pub(crate) async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result
         let refusal = Problem::new(codes::PRUNE_UNPROVEN, "cannot prove that any row was published")
             .cause("the relay's progress was copied from another server")
             .hint("start the relay, which then proves the rows that follow");
-        return Err(CommandError::because(Exit::SourceRefused, refusal).into());
+        return Err(CommandError::refusal(refusal).into());
     }
     let Some(copy) = copy.transpose()? else {
         let stored = horizon::load(sql, settings.name(), server.system).await?;
@@ -105,11 +104,11 @@ pub(crate) async fn start_state(
         return Ok((state, server, stored));
     }
     if let Some(warning) = stale_warning {
-        return Err(CommandError::with_message(Exit::Unreachable, warning).into());
+        return Err(CommandError::new(Exit::Unreachable, warning).into());
     }
     if unfinished::recovery(sql, settings, &server, &state, stored.as_ref()).await? == Recovery::Fill {
-        let message = format!("{}; {}", state.message(), unfinished::RELAY_FILLS);
-        return Err(CommandError::with_message(Exit::Unreachable, message).into());
+        let problem = start_problem(&state).hint(unfinished::RELAY_FILLS);
+        return Err(CommandError::new(Exit::Unreachable, problem).into());
     }
     Err(start_error(&state).into())
 }

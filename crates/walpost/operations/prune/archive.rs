@@ -21,6 +21,8 @@ use reader::read;
 pub(crate) use rows::Rows;
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_events::Key;
@@ -176,12 +178,10 @@ impl Archive {
     }
 
     fn error(&self, error: &io::Error) -> CommandError {
-        let message = format!(
-            "[archive_failed] cannot write to the archive directory {}: {error}; make sure that it exists, is writable \
-             and has free space. No row was removed without being archived",
-            self.directory.display()
-        );
-        CommandError::usage(message)
+        let what = format!("cannot write to the archive directory {}", self.directory.display());
+        let hint = "make sure that it exists, is writable and has free space. No row was removed without being \
+                    archived";
+        CommandError::usage(Problem::new(codes::ARCHIVE_FAILED, what).cause(error).hint(hint))
     }
 }
 

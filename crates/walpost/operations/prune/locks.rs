@@ -67,5 +67,5 @@ fn locked(table: &TableName, holders: &[LockHolder]) -> SetupError {
     let failure = Problem::new(codes::WAITING_FOR_LOCK, format!("cannot finish pruning {table}"))
         .cause(cause)
         .hint("end that transaction, or let it finish; the next prune then removes the remaining rows");
-    CommandError::because(Exit::Unreachable, failure).into()
+    CommandError::new(Exit::Unreachable, failure).into()
 }

@@ -1,5 +1,6 @@
 //! Refuses a prune while a backfill or a relay in the other mode may still need any row of the table.
 
+use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::repair;
 use walpost_postgres::backfill;
@@ -75,14 +76,14 @@ async fn require_no_poller(sql: &sql::Session, table: &TableName) -> Result<(), 
         return Ok(());
     }
     let source = quote_literal(&source);
-    let remedy = format!("{REMEDY}. If it is retired, run: DELETE FROM walpost.destination WHERE source = {source}");
-    Err(unproven(table, "a relay in poll mode is set up for the table, and may only be stopped", &remedy))
+    let remedy = Hint::new(format!("{REMEDY}. If it is retired, run: "))
+        .sql(format!("DELETE FROM walpost.destination WHERE source = {source}"));
+    Err(unproven(table, "a relay in poll mode is set up for the table, and may only be stopped", remedy))
 }
 
 fn unfinished_backfill(table: &TableName, relay: &str) -> SetupError {
-    let remedy = format!(
-        "let it finish. If it is abandoned, run: DELETE FROM walpost.backfill WHERE relay = {} AND finished_at IS NULL",
-        quote_literal(relay)
-    );
-    unproven(table, &format!("the relay {relay:?} has not finished its backfill"), &remedy)
+    let name = quote_literal(relay);
+    let remedy = Hint::new("let it finish. If it is abandoned, run: ")
+        .sql(format!("DELETE FROM walpost.backfill WHERE relay = {name} AND finished_at IS NULL"));
+    unproven(table, &format!("the relay {relay:?} has not finished its backfill"), remedy)
 }

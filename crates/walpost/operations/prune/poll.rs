@@ -14,7 +14,7 @@ use super::archive::Archive;
 use super::{Request, locks};
 use crate::config::Settings;
 use crate::config::settings::Retention;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::operations::error::SetupError;
 use crate::operations::rows::discarded::Expiring;
 use crate::operations::rows::tables;
@@ -42,11 +42,11 @@ impl PolledTarget {
             let refusal = Problem::new(codes::PRUNE_CASCADE, format!("cannot prune {}", polled.outbox.table))
                 .cause(format!("ON DELETE CASCADE would also delete rows of {other}, which may be unpublished"))
                 .hint("drop that foreign key, or make it ON DELETE SET NULL");
-            return Err(CommandError::because(Exit::SourceRefused, refusal).into());
+            return Err(CommandError::refusal(refusal).into());
         }
         let open = |directory| Archive::open(directory, &polled.outbox.table, now, polled.settings.archive_key());
         let archive = request.archive.map(open).transpose()?;
-        let cutoff = Some(now.before(request.older_than)).filter(|_| !request.older_than.is_zero());
+        let cutoff = (!request.older_than.is_zero()).then(|| now.before(request.older_than));
         let readable = tables::open(&sql, polled.settings, polled.outbox, &[], request.by).await?;
         let before = cutoff.filter(|_| readable.zone.is_none());
         let expiring = Expiring::new(&sql, polled.settings, polled.outbox, &readable, before).await?;

@@ -14,7 +14,7 @@ use walpost_postgres::retention::{Criteria, prune};
 use walpost_postgres::snapshot::{Table, Time};
 
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::hint::quoted;
 use crate::operations::error::SetupError;
 use crate::operations::recovering::continuity::{Continuity, report};
@@ -34,19 +34,19 @@ pub(super) async fn ensure_removable(
     if let Some(OpenGap { gap, .. }) = gaps.iter().find(|open| open.table == table.name) {
         let found = report::describe(&table.name, gap.details.change, gap.details.certainty);
         let hint = Hint::new("verify, send or accept the gap first; for the commands, run: ").walpost("status");
-        return Err(refusal(&table.name, &format!("{} {}", found.code, found.message), hint));
+        let cause = Problem::new(found.code, &found.what);
+        return Err(CommandError::refusal(unremovable(&table.name).because(cause).hint(hint)).into());
     }
     if prune::unmatched_dead_letters(sql, table, criteria).await? > 0 {
         let cause = "the DLQ has an open entry whose ID no row has, so its row cannot be identified and kept";
-        return Err(refusal(&table.name, cause, Hint::new("replay or drop it first; see: ").walpost("dlq list")));
+        let hint = Hint::new("replay or drop it first; see: ").walpost("dlq list");
+        return Err(CommandError::refusal(unremovable(&table.name).cause(cause).hint(hint)).into());
     }
     Ok(())
 }
 
-fn refusal(table: &TableName, cause: &str, hint: Hint) -> SetupError {
-    let what = format!("cannot remove the unproven rows of {table}");
-    let problem = Problem::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(hint);
-    CommandError::because(Exit::SourceRefused, problem).into()
+fn unremovable(table: &TableName) -> Problem {
+    Problem::new(codes::PRUNE_UNPROVEN, format!("cannot remove the unproven rows of {table}"))
 }
 
 /// Returns how to verify, send and remove a table's unproven rows. The steps that lose nothing come first.

@@ -14,6 +14,7 @@ use walpost_core::router::own_headers::unique_id;
 use walpost_core::wal::preview::Preview;
 use walpost_events::redact::matches::without_streaks;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::checks::SlotCondition;
 use walpost_postgres::admin::{checks, inspect};
 use walpost_postgres::client::error::Phase;
 use walpost_postgres::client::sql;
@@ -53,10 +54,10 @@ pub(crate) async fn route(
         };
         // An event whose subject is missing cannot have been published, which the comparison should report.
         if pending.is_missing {
-            break Some(Err(RowError::new(pending.reason)));
+            break Some(Err(RowError { problem: pending.problem }));
         }
         if started_at.elapsed() >= SCHEMA_WAIT {
-            return Err(CommandError::with_message(Exit::Unreachable, pending.reason).into());
+            return Err(CommandError::new(Exit::Unreachable, &*pending.problem).into());
         }
         sleep(Duration::from_millis(5)).await;
     };
@@ -85,12 +86,10 @@ pub(crate) async fn new_slot(
 ) -> Result<TemporarySlot, SetupError> {
     let subject = factory::subject(settings);
     let missing = inspect::missing_tables(sql, &subject.outboxes).await?;
-    if let Some(mut finding) =
-        checks::unpublished_outbox(&coverage::publications(sql, settings).await?, &missing, &subject)
-    {
+    let publications = coverage::publications(sql, settings).await?;
+    if let Some(finding) = checks::unpublished_outbox(&publications, &missing, &subject, SlotCondition::Usable) {
         // The usual remedy repairs a relay's slot, and no such slot is involved.
-        finding.hint = remedy;
-        return Err(CommandError::refusal(&finding).into());
+        return Err(CommandError::refusal(finding.hint(remedy)).into());
     }
     let _spinner = progress::wait("creating a temporary slot, after the running transactions have ended");
     let source = settings.source();

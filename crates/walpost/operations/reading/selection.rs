@@ -14,6 +14,7 @@ use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::admin::table_costs::slow_to_scan;
 use walpost_postgres::client::sql;
+use walpost_postgres::json_fields::ColumnPath;
 use walpost_postgres::snapshot::stored::RowQuery;
 
 use crate::config::Settings;
@@ -53,7 +54,7 @@ impl Selection {
         }
         for obstacle in obstacles {
             if narrowed.is_empty() {
-                return Err(CommandError::because(Exit::Usage, obstacle).into());
+                return Err(CommandError::new(Exit::Usage, obstacle).into());
             }
             output::warning(&obstacle);
         }
@@ -68,7 +69,7 @@ impl Selection {
         outbox: &Outbox,
         readable: &Readable,
         query: &mut RowQuery,
-    ) -> Result<Option<String>, PostgresError> {
+    ) -> Result<Option<ColumnPath>, PostgresError> {
         let paths = [Some(tables::id_path(outbox)), tables::key_path(outbox, &readable.shape)];
         let mut unindexed = None;
         for (path, values) in paths.into_iter().zip([&self.ids, &self.keys]) {
@@ -133,16 +134,19 @@ pub(crate) fn query(outbox: &Outbox, readable: &Readable) -> RowQuery {
 
 /// Prints a note about the large ones among some tables, in which no index finds the value at a path. Returns whether
 /// there were any.
-pub(crate) async fn note_scans(sql: &sql::Session, unindexed: &[(&TableName, &str)]) -> Result<bool, PostgresError> {
+pub(crate) async fn note_scans(
+    sql: &sql::Session,
+    unindexed: &[(&TableName, &ColumnPath)],
+) -> Result<bool, PostgresError> {
     let names: Vec<&TableName> = unindexed.iter().map(|(name, _)| *name).collect();
     let large = slow_to_scan(sql, &names).await?;
-    let mut names_by_path: BTreeMap<&str, Vec<&TableName>> = BTreeMap::new();
+    let mut names_by_column: BTreeMap<&str, Vec<&TableName>> = BTreeMap::new();
     for (name, path) in unindexed.iter().filter(|(name, _)| large.contains(name)) {
-        names_by_path.entry(path).or_default().push(name);
+        names_by_column.entry(&path.column).or_default().push(name);
     }
-    for (path, names) in names_by_path {
+    for (column, names) in names_by_column {
         let what = format!("this command must scan all rows of {}", tables::summary(&names).unwrap_or_default());
-        let cause = format!("no index starts with the column {path:?}");
+        let cause = format!("no index starts with the column {column:?}");
         let hint = "if you often select by that column, create such an index concurrently";
         let note = Problem::new(codes::EXPLAIN_SCANS, what).cause(cause).hint(hint);
         output::error_problem(&output::ProblemLines::new("note", note));

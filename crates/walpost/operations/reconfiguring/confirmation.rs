@@ -97,7 +97,7 @@ pub(crate) async fn store(sql: &sql::Session, settings: &Settings, change: &Chan
 pub(in crate::operations) async fn cannot_store(sql: &sql::Session) -> Result<CommandError, PostgresError> {
     let message = "cannot store the decision, because the table is missing or the role cannot write to it";
     let hint = support::remedy(sql).await?;
-    Ok(CommandError::refusal(&Finding::error(codes::SUPPORT_TABLE_MISSING, "walpost.destination", message, hint)))
+    Ok(CommandError::refusal(Finding::error(codes::SUPPORT_TABLE_MISSING, "walpost.destination", message, hint)))
 }
 
 async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result<Vec<String>, PostgresError> {

@@ -36,7 +36,7 @@ pub(crate) enum LookupError {
 pub(crate) async fn ensure_none(sql: &sql::Session, settings: &Settings) -> Result<(), CommandError> {
     match orphans(sql, settings).await {
         Ok(None) => Ok(()),
-        Ok(Some(finding)) => Err(CommandError::of_findings(Exit::CheckpointRefused, vec![finding])),
+        Ok(Some(finding)) => Err(CommandError::new(Exit::CheckpointRefused, finding)),
         Err(LookupError::Postgres(error)) => Err(error.into()),
         Err(LookupError::Dlq(error)) => Err(error.into()),
     }

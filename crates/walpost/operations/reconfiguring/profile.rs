@@ -79,8 +79,8 @@ impl Profile {
             ));
         }
         let message = format!(
-            "the running relay {name:?} has filters that pass none of this relay's rows, and each event would go to only \
-             one of the two"
+            "the running relay {name:?} has filters that pass none of this relay's rows, and each event would \
+                     go to only one of the two"
         );
         let remedy = "for a second relay, use WAL mode with a slot of its own. To replace that relay, stop it first";
         Some(Finding::error(codes::ANOTHER_RELAY_RUNNING, "name", message, remedy))
@@ -155,7 +155,7 @@ pub(crate) fn digest(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::diagnostics::finding::Severity;
+    use walpost_core::diagnostics::severity::Severity;
 
     use super::*;
 

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
@@ -153,16 +154,14 @@ pub(crate) async fn pending(
             Ok(mut readable) => {
                 // The other columns may differ between the table and the stream.
                 let id_column = crate::operations::rows::tables::id_path(outbox);
-                let id = readable.table.columns.iter().position(|column| column.name == id_column);
+                let id = readable.table.columns.iter().position(|column| id_column.as_column() == Some(&column.name));
                 readable.key = id.filter(|_| !readable.has_identity).map_or(readable.key, |id| vec![id]);
                 let pending = Pending { backfill: backfill.clone(), readable, outbox: outbox.clone(), stored };
                 let subject = format!("outbox {}", backfill.table);
                 mark(sql).await?;
                 let problem = long_reads::yielding(settings.connection(), pending.problem(sql, settings)).await?;
                 unmark(sql).await?;
-                problem.map_or(Ok(pending), |(message, remedy)| {
-                    Err(Finding::error(codes::BACKFILL_INVALID, subject, message, remedy))
-                })
+                problem.map_or(Ok(pending), |problem| Err(Finding::of(Severity::Error, subject, problem)))
             }
             Err(finding) => Err(finding),
         });
@@ -171,10 +170,10 @@ pub(crate) async fn pending(
 }
 
 impl Pending {
-    /// Returns the message and the remedy for a backfill that cannot run.
-    async fn problem(&self, sql: &sql::Session, settings: &Settings) -> Result<Option<(String, Hint)>, PostgresError> {
+    /// Returns why the backfill cannot run, if it cannot.
+    async fn problem(&self, sql: &sql::Session, settings: &Settings) -> Result<Option<Problem>, PostgresError> {
         let (selection, Readable { table, shape, .. }) = (&self.backfill.selection, &self.readable);
-        let invalid = |cause: String, remedy: &str| Ok(Some((cause, Hint::new(remedy))));
+        let invalid = |what: String, remedy: &str| Ok(Some(Problem::new(codes::BACKFILL_INVALID, what).hint(remedy)));
         if let Some(stored) = &self.stored {
             if stored.format_version > FORMAT_VERSION {
                 return invalid("a newer walpost started the backfill".to_owned(), "finish it with that version");
@@ -182,7 +181,8 @@ impl Pending {
             if stored.order_by != selection.order_by {
                 let restart = restart_statement(settings, &table.name);
                 let remedy = Hint::new("restore order_by, or start again, with duplicates, by running: ").sql(restart);
-                return Ok(Some((format!("the backfill started with order_by = {:?}", stored.order_by), remedy)));
+                let what = format!("the backfill started with order_by = {:?}", stored.order_by);
+                return Ok(Some(Problem::new(codes::BACKFILL_INVALID, what).hint(remedy)));
             }
         }
         for name in &selection.order_by {
@@ -191,26 +191,28 @@ impl Pending {
                 kind.is_integer() || matches!(kind, Kind::Timestamp | Kind::Timestamptz | Kind::Uuid | Kind::Text)
             };
             if !shape.kind_of(name).is_some_and(is_exact) {
-                let cause = format!("the table has no integer, timestamp, uuid or text column \"{name}\"");
-                return invalid(cause, "correct order_by under [outbox.backfill]");
+                let what = format!("the table has no integer, timestamp, uuid or text column \"{name}\"");
+                return invalid(what, "correct order_by under [outbox.backfill]");
             }
             if snapshot::is_nondeterministic(sql, table, name).await? {
-                let cause = format!("the order_by column \"{name}\" has a nondeterministic collation");
-                return invalid(cause, "choose another column");
+                let what = format!("the order_by column \"{name}\" has a nondeterministic collation");
+                return invalid(what, "choose another column");
             }
         }
         if let (false, [id]) = (self.readable.has_identity, self.readable.key_names().as_slice())
             && snapshot::has_duplicates(sql, table, id).await?
         {
-            let cause = format!("the table publishes no primary key, and its column \"{id}\" is not unique");
-            return invalid(cause, "add a primary key before the slot is created, or make the event IDs unique");
+            let what = format!("the table publishes no primary key, and its column \"{id}\" is not unique");
+            return invalid(what, "add a primary key before the slot is created, or make the event IDs unique");
         }
         match snapshot::validate(sql, table, selection).await {
             Err(error @ PostgresError::Server { .. })
                 if !matches!(error.class(), Class::Transient | Class::ShuttingDown) =>
             {
-                let cause = format!("the server rejects the condition: {}", chain(&error));
-                return invalid(cause, "correct `where` under [outbox.backfill], and qualify names with their schema");
+                let rejected = Problem::new(codes::BACKFILL_INVALID, "the server rejects the condition").because(error);
+                return Ok(Some(
+                    rejected.hint("correct `where` under [outbox.backfill], and qualify names with their schema"),
+                ));
             }
             result => result?,
         }
@@ -218,8 +220,8 @@ impl Pending {
         let is_nullable = |name: &&String| shape.description.column(name).is_some_and(|column| !column.not_null);
         for name in selection.order_by.iter().filter(is_nullable).filter(|_| self.stored.is_none()) {
             if snapshot::has_nulls(sql, table, selection, name).await? {
-                let cause = format!("some rows have NULL in the order_by column \"{name}\", so they have no order");
-                return invalid(cause, "fill in the column, choose another, or exclude those rows with `where`");
+                let what = format!("some rows have NULL in the order_by column \"{name}\", so they have no order");
+                return invalid(what, "fill in the column, choose another, or exclude those rows with `where`");
             }
         }
         Ok(None)

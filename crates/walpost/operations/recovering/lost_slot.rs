@@ -9,10 +9,11 @@ pub(crate) mod unfinished;
 
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::continuity::Occasion;
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
@@ -31,9 +32,10 @@ use crate::backends::checkpoint::AnyStore;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::start_problem;
 use crate::operations::recovering::continuity;
 use crate::operations::rows::origin;
-use crate::operations::setting_up::wanted;
+use crate::operations::setting_up::{setup, wanted};
 
 /// Long, because counting the rows of a large outbox table is slow.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -95,7 +97,7 @@ pub(crate) struct Diagnosis {
     /// The horizon from before `pg_upgrade`. It adds the unsettled rows to a fill, and proves nothing for a prune.
     pub(crate) horizon_before_upgrade: Option<i64>,
     /// Why a newer checkpoint than `stored` may exist.
-    pub(crate) stale_warning: Option<String>,
+    pub(crate) stale_warning: Option<Problem>,
     pub(crate) state: StartState,
     /// The state without the checkpoint, whose problems would hide those of the slot.
     slot_alone: StartState,
@@ -110,7 +112,8 @@ impl Diagnosis {
     pub(crate) fn publication_problem(&self, settings: &Settings) -> Option<Finding> {
         let dropped = self.facts.outboxes.iter().filter(|table| table.found.is_none());
         let missing: Vec<TableName> = dropped.map(|table| table.subject.table.clone()).collect();
-        checks::unpublished_outbox(&self.facts.publications, &missing, &factory::subject(settings))
+        let slot = setup::slot_condition(&self.state);
+        checks::unpublished_outbox(&self.facts.publications, &missing, &factory::subject(settings), slot)
     }
 
     /// Reads the state of the primary, or of the given server.
@@ -188,24 +191,24 @@ impl Diagnosis {
     }
 
     /// Returns the reason why no recovery option may change the slot, if there is one.
-    pub(crate) fn slot_blocker(&self) -> Option<String> {
-        let message = self.slot_alone.message();
+    pub(crate) fn slot_blocker(&self) -> Option<Problem> {
+        let problem = || start_problem(&self.slot_alone);
         match &self.slot_alone {
             StartState::SlotBusy { in_creation: true, .. } => {
-                Some(format!("{message}; wait until the slot has been created"))
+                Some(problem().hint("wait until the slot has been created"))
             }
-            StartState::SlotBusy { .. } => Some(format!("{message}; stop it first")),
-            StartState::InRecovery => Some(message),
-            StartState::WrongDatabase { .. } => {
-                Some(format!("{message}; a copy of a database needs its own source.slot"))
-            }
+            StartState::SlotBusy { .. } => Some(problem().hint("stop it first")),
+            StartState::InRecovery => Some(problem().without_hint()),
+            StartState::WrongDatabase { .. } => Some(problem().hint("a copy of a database needs its own source.slot")),
             StartState::SlotPhysical { .. } | StartState::SlotTemporary { .. } | StartState::WrongPlugin { .. } => {
-                Some(format!("{message}, so it belongs to another application; set source.slot to a different name"))
+                let mut problem = problem();
+                problem.what += ", so it belongs to another application";
+                Some(problem.hint("set source.slot to a different name"))
             }
             _ => {
                 let slot = self.slot.as_ref()?;
-                let pid = slot.active_pid?;
-                Some(format!("[slot_busy] the slot \"{}\" is in use by server process {pid}; stop it first", slot.name))
+                let what = format!("the slot \"{}\" is in use by server process {}", slot.name, slot.active_pid?);
+                Some(Problem::new(codes::SLOT_BUSY, what).hint("stop it first"))
             }
         }
     }
@@ -214,10 +217,10 @@ impl Diagnosis {
     pub(crate) fn ensure_slot_can_change(&self) -> Result<(), CommandError> {
         match self.slot_blocker() {
             None => Ok(()),
-            Some(message) if self.state.start().is_some() || self.state.exit_code() == 0 => {
-                Err(CommandError::with_message(Exit::SlotBusy, message))
+            Some(problem) if self.state.start().is_some() || self.state.exit_code() == 0 => {
+                Err(CommandError::new(Exit::SlotBusy, problem))
             }
-            Some(message) => Err(CommandError::with_message(Exit::of_start(&self.state), message)),
+            Some(problem) => Err(CommandError::new(Exit::of_start(&self.state), problem)),
         }
     }
 
@@ -236,7 +239,6 @@ impl Diagnosis {
 }
 
 /// Returns the error for a recovery option that is not possible.
-pub(crate) fn impossible(reasons: &[Hint]) -> CommandError {
-    let messages: Vec<String> = reasons.iter().map(Hint::to_string).collect();
-    CommandError::with_messages(Exit::SourceRefused, &messages)
+pub(crate) fn impossible(reasons: &[Problem]) -> CommandError {
+    CommandError::of_all(Exit::SourceRefused, reasons)
 }

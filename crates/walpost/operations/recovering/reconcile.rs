@@ -23,6 +23,8 @@ use collect::{Collector, Table};
 use matching::Matcher;
 use rewrites::Rewrites;
 use topics::Topics;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::router::Input;
 use walpost_core::time::Timestamp;
@@ -161,7 +163,7 @@ pub(crate) async fn compare(
             result = matcher.run(&mut collector.buckets)?;
         }
         if result.report.count(Kind::Unverifiable) > 0 {
-            result.report.notes = unverifiable.notes;
+            result.report.notes = unverifiable.notes.iter().map(Problem::to_string).collect();
         }
     }
     if options.by.is_none() && options.gaps != Gaps::Selected {
@@ -222,19 +224,30 @@ async fn open_tables(
     options: &Reconcile,
     gaps: &Closing,
 ) -> Result<Vec<Table>, SetupError> {
-    let usage = |message: &str| Err(CommandError::usage(message).into());
+    let usage = |problem: Problem| Err(CommandError::usage(problem).into());
     if options.until.is_some_and(|until| until <= options.since) {
-        return usage("cannot reconcile: --until is not later than --since; set --until to a later time or day");
+        return usage(
+            Problem::new(codes::USAGE, "cannot reconcile: --until is not later than --since")
+                .hint("set --until to a later time or day"),
+        );
     }
     if !backfill::pending(sql, settings, true).await?.is_empty() {
-        return usage("[backfilling] cannot reconcile: a backfill has not finished; let the relay finish it first");
+        return usage(
+            Problem::new(codes::BACKFILLING, "cannot reconcile: a backfill has not finished")
+                .hint("let the relay finish it first"),
+        );
     }
     if settings.outboxes().is_empty() {
-        return usage("cannot reconcile this configuration: it has no outbox table");
+        return usage(
+            Problem::new(codes::USAGE, "cannot reconcile this configuration").cause("it has no outbox table"),
+        );
     }
     let publications = match Polled::of(settings) {
         Some(polled) if polled.options.deletes => {
-            return usage("cannot reconcile: the relay deletes each published row; set poll.after_publish = \"mark\"");
+            return usage(
+                Problem::new(codes::USAGE, "cannot reconcile: the relay deletes each published row")
+                    .hint("set poll.after_publish = \"mark\""),
+            );
         }
         Some(polled) => polled.open(sql, None).await.map(|_| Vec::new())?,
         None => coverage::publications(sql, settings).await?,

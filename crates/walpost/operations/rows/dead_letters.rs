@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use walpost_core::codes;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
-use walpost_core::dlq::deferral;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::{Name, Reason};
@@ -100,8 +99,8 @@ impl Heads {
         if head.deferral.is_some() {
             entry.reason.clone_from(&head.deferral);
         } else if head.is_being_sent && entry.state == State::Waiting.word() {
-            entry.reason =
-                Some(format!("{} it follows the entry {}, which is being sent", codes::ROW_DEFERRED, head.id));
+            let what = format!("it follows the entry {}, which is being sent", head.id);
+            entry.reason = Some(Problem::new(codes::ROW_DEFERRED, what).to_stored());
         }
         true
     }
@@ -125,7 +124,7 @@ pub(crate) async fn open_whole(settings: &Settings) -> Result<Option<AnyDlqAdmin
     let failure = Problem::new(codes::DLQ_ENTRY_UNREADABLE, "cannot determine which rows are dead letters")
         .cause("part of the DLQ is unreadable")
         .hint(Hint::new("for details, run: ").walpost("dlq list"));
-    Err(CommandError::because(Exit::CheckpointRefused, failure))
+    Err(CommandError::new(Exit::CheckpointRefused, failure))
 }
 
 /// Returns what a dead letter says about its row.
@@ -134,7 +133,7 @@ pub(crate) fn reason_of(entry: &Listed) -> Reason {
         Reason::Settled
     } else if entry.state == State::Dropped.word() {
         Reason::Dropped
-    } else if entry.reason.as_deref().is_some_and(deferral::is_deferred) {
+    } else if entry.deferred().is_some() {
         Reason::Deferred
     } else if entry.cause == CauseKind::Parked.word() {
         Reason::BehindFailedRow

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::dlq::admin::{Filter, State};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
@@ -24,7 +24,6 @@ use crate::backends::dlq::drop_owner;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
-use crate::exit::CommandError;
 use crate::operations::error::SetupError;
 
 /// Returns the relay's records of drops in a table, if it has any.
@@ -102,7 +101,7 @@ pub(crate) async fn record_drops_in_table(sql: &sql::Session, settings: &Setting
     };
     if let Err(error) = record.await {
         let warning = Problem::new(codes::REPLAY_DROPS_UNKNOWN, "cannot record the drops of an earlier release");
-        let warning = warning.cause(CommandError::from(error).to_string());
+        let warning = warning.because(error);
         raise!(Finding::of(Severity::Warning, "walpost.dropped", warning), Lifetime::HOUR);
     }
 }

@@ -19,7 +19,7 @@ use walpost_postgres::retention::proof::Proof;
 use super::changes::Changes;
 use super::tables::{self, Readable};
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 
@@ -65,8 +65,7 @@ impl<'a> Prover<'a> {
 
 pub(crate) fn unproven(table: &TableName, cause: &str, remedy: impl Into<Hint>) -> SetupError {
     let what = format!("cannot prove that the rows of {table} were published");
-    CommandError::because(Exit::SourceRefused, Problem::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(remedy))
-        .into()
+    CommandError::refusal(Problem::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(remedy)).into()
 }
 
 /// Describes the outbox, if the relay follows it and its period is valid.

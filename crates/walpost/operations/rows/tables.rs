@@ -2,6 +2,7 @@
 
 use walpost_core::codes::{self, Code};
 use walpost_core::connect::postgres_text::Kind;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
@@ -14,7 +15,7 @@ use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::{quote_identifier, quote_table};
 use walpost_postgres::client::sql;
-use walpost_postgres::json_fields::{column_path, filter_condition};
+use walpost_postgres::json_fields::{ColumnPath, filter_condition};
 use walpost_postgres::snapshot::{Table, TableColumn, Time};
 
 use crate::config::Settings;
@@ -93,12 +94,11 @@ impl Readable {
         if let Time::Column(name) = &self.table.time {
             return Ok(name);
         }
-        let message = format!(
-            "[time_column_needed] cannot determine the age of the rows of {}: it has no column with a usual name such \
-             as created_at; name one with --by COLUMN or outbox.time_column",
-            self.table.name
-        );
-        Err(CommandError::usage(message))
+        let what = format!("cannot determine the age of the rows of {}", self.table.name);
+        let problem = Problem::new(codes::TIME_COLUMN_NEEDED, what)
+            .cause("it has no column with a usual name such as created_at")
+            .hint("name one with --by COLUMN or outbox.time_column");
+        Err(CommandError::usage(problem))
     }
 }
 
@@ -154,15 +154,15 @@ pub(crate) fn time_column<'a>(
     outbox: &'a Outbox,
     shape: &'a inspect::Table,
     by: Option<&'a str>,
-) -> Result<Option<&'a str>, String> {
+) -> Result<Option<&'a str>, Problem> {
     let is_time = |name: &&str| is_timestamp(shape, name);
     match by.or(settings.time_column(&outbox.table)) {
         Some(name) if is_time(&name) => Ok(Some(name)),
-        Some(name) => Err(format!(
-            "[time_column_invalid] {} has no column \"{name}\" of type timestamp or timestamptz; choose another with \
-             --by COLUMN or outbox.time_column",
-            outbox.table
-        )),
+        Some(name) => {
+            let what = format!("{} has no column \"{name}\" of type timestamp or timestamptz", outbox.table);
+            let hint = "choose another with --by COLUMN or outbox.time_column";
+            Err(Problem::new(codes::TIME_COLUMN_INVALID, what).hint(hint))
+        }
         None => {
             let routed = outbox.router.mapping().timestamp_column.as_deref();
             Ok(routed.filter(is_time).or_else(|| usual_time_column(shape)))
@@ -186,14 +186,14 @@ pub(crate) fn zone_of(settings: &Settings, table: &Table, shape: &inspect::Table
 }
 
 /// Returns the column, or the path into one, that holds an outbox's event ID.
-pub(crate) fn id_path(outbox: &Outbox) -> String {
-    column_path(&outbox.router, &outbox.router.mapping().id_column)
+pub(crate) fn id_path(outbox: &Outbox) -> ColumnPath {
+    ColumnPath::of(&outbox.router, &outbox.router.mapping().id_column)
 }
 
 /// Returns the column, or the path into one, that holds an outbox's key, if the table has it.
-pub(crate) fn key_path(outbox: &Outbox, shape: &inspect::Table) -> Option<String> {
+pub(crate) fn key_path(outbox: &Outbox, shape: &inspect::Table) -> Option<ColumnPath> {
     let name = &outbox.router.mapping().key_column;
-    shape.description.column(outbox.router.source(name).column()?).map(|_| column_path(&outbox.router, name))
+    shape.description.column(outbox.router.source(name).column()?).map(|_| ColumnPath::of(&outbox.router, name))
 }
 
 pub(crate) fn is_timestamp(shape: &inspect::Table, column: &str) -> bool {

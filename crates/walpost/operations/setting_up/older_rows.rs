@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
@@ -350,8 +350,9 @@ async fn order_column(
     let Some(outbox) = settings.outboxes().iter().find(|outbox| outbox.table == *table) else { return Ok(None) };
     let Some(shape) = table_shape(sql, table).await? else { return Ok(None) };
     let id = tables::id_path(outbox);
-    let id = if settings.has_walpost_layout(table) { "id" } else { &id };
-    let number = [ORDER_ID, id].into_iter().find(|name| shape.kind_of(name).is_some_and(Kind::is_integer));
+    let id = if settings.has_walpost_layout(table) { Some("id") } else { id.as_column() };
+    let number =
+        [Some(ORDER_ID), id].into_iter().flatten().find(|name| shape.kind_of(name).is_some_and(Kind::is_integer));
     let time = tables::time_column(settings, outbox, &shape, None).unwrap_or_default();
     Ok(number.or(time).map(str::to_owned))
 }

@@ -1,14 +1,16 @@
 //! Inspects and opens the outbox table of poll mode.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::dlq::OnBadRow;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::{inspect, repair};
+use walpost_postgres::poll::waiting::RetryReason;
 
 use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
@@ -19,16 +21,13 @@ use walpost_postgres::set_up::triggers::state::Triggers;
 use walpost_postgres::set_up::{self, Action, Batch, Caller, Facts, Plan, PollSource, Source, Step};
 
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
-use crate::hint::command;
+use crate::exit::CommandError;
 use crate::operations::checking::schema_check;
 use crate::operations::checking::schema_check::local_time;
 use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::reconfiguring::profile::Profile;
 use crate::operations::rows::tables;
 use crate::operations::setting_up::wanted::{self, Extras};
-
-pub(crate) const STOP_ALL: &str = "to change this setting, stop all instances first";
 
 /// The settings of a relay in poll mode.
 #[derive(Debug, Clone, Copy)]
@@ -99,8 +98,14 @@ impl<'a> Polled<'a> {
     }
 
     pub(crate) fn time_column_error(self, shape: &inspect::Table) -> Option<Finding> {
-        let message = tables::time_column(self.settings, self.outbox, shape, None).err()?;
-        Some(Finding::parse(codes::TIME_COLUMN_INVALID, "outbox.time_column", &message))
+        let problem = tables::time_column(self.settings, self.outbox, shape, None).err()?;
+        Some(Finding::of(Severity::Error, "outbox.time_column", problem))
+    }
+
+    /// Returns why some rows wait for a retry. Their table stores only the text of that problem.
+    pub(crate) fn retry_problem(self, retry: &RetryReason) -> Problem {
+        let topic = self.outbox.router.topic_of(retry.route.as_deref().map(str::as_bytes));
+        Problem { topic, ..Problem::from_stored(codes::ROW_UNPUBLISHABLE, &retry.reason) }
     }
 
     /// Returns the table, unless a relay cannot poll it.
@@ -188,13 +193,15 @@ fn is_created_by_relay(step: &Step) -> bool {
     step.action == Action::Create && matches!(step.object, Object::Schema | Object::Table(_))
 }
 
-pub(crate) fn describe(Conflict { instance, difference, .. }: &Conflict) -> String {
-    format!("[poll_settings_differ] the running instance {instance} polls the same rows with {difference}")
+/// Returns why this instance must not join the running ones.
+pub(crate) fn conflict_problem(Conflict { instance, difference, .. }: &Conflict) -> Problem {
+    let what = format!("the running instance {instance} polls the same rows with {difference}");
+    Problem::new(codes::POLL_SETTINGS_DIFFER, what).hint("to change this setting, stop all instances first")
 }
 
 /// Returns the error of an instance that must not join the running ones.
 pub(crate) fn refuse_to_join(conflict: &Conflict) -> CommandError {
-    CommandError::with_message(Exit::SourceRefused, format!("{}; {STOP_ALL}", describe(conflict)))
+    CommandError::refusal(conflict_problem(conflict))
 }
 
 /// Fails in poll mode if the table is not set up.
@@ -210,12 +217,9 @@ pub(crate) fn require_wal(settings: &Settings, what: &str) -> Result<(), Command
     if !settings.is_polling() {
         return Ok(());
     }
-    let message = format!(
-        "[needs_wal_mode] {what} works only in WAL mode, but source.mode is \"poll\"; to see the state of the table, \
-         run: {}",
-        command("status")
-    );
-    Err(CommandError::usage(message))
+    let message = format!("{what} works only in WAL mode, but source.mode is \"poll\"");
+    let hint = Hint::new("to see the state of the table, run: ").walpost("status");
+    Err(CommandError::usage(Problem::new(codes::NEEDS_WAL_MODE, message).hint(hint)))
 }
 
 /// Returns whether the later rows of a key wait behind a failed row.

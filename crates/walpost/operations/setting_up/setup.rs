@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use walpost_core::codes;
 use walpost_core::continuity::{Change, Occasion};
-use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::log_finding;
@@ -21,6 +21,7 @@ use walpost_core::table::TableName;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::{SlotState, StartState};
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::checks::SlotCondition;
 use walpost_postgres::admin::{failover, inspect, patroni};
 use walpost_postgres::checkpoint::at_slot;
 use walpost_postgres::client::sql;
@@ -80,7 +81,7 @@ pub(crate) async fn create_prepared(settings: &Settings, mut preparation: Prepar
         log_finding!(warning);
     }
     for warning in preparation.warnings(settings).await {
-        events::warning_text(&warning.to_string());
+        events::warning(&warning);
     }
     Ok(())
 }
@@ -121,6 +122,11 @@ pub(crate) struct Prepared {
 /// relay holds its slot.
 pub(crate) fn needs_repair(state: &StartState) -> bool {
     state.start().is_none() && !matches!(state, StartState::Fresh { .. } | StartState::SlotBusy { .. })
+}
+
+/// Returns whether `init` can still add a table to the publication, or would refuse because of the slot.
+pub(crate) fn slot_condition(state: &StartState) -> SlotCondition {
+    if needs_repair(state) { SlotCondition::Lost } else { SlotCondition::Usable }
 }
 
 /// The inspected state of the database, and the plan derived from it.
@@ -300,7 +306,7 @@ impl Preparation {
     }
 
     /// Names the rows that may be missed because the applied plan added tables to an existing slot's publication.
-    pub(crate) async fn warnings(&self, settings: &Settings) -> Vec<Hint> {
+    pub(crate) async fn warnings(&self, settings: &Settings) -> Vec<Problem> {
         let mut warnings = Vec::new();
         let added = &self.plan.added_tables;
         for table in added.iter().filter(|table| !backfill::is_configured(settings, table)) {
@@ -314,11 +320,9 @@ impl Preparation {
             if gaps.iter().any(|gap| gap.table == *table) {
                 hint = hint.also(Hint::new("to replay or accept them instead, see: ").walpost("status"));
             }
-            let message = format!(
-                "[rows_before_publication] rows committed to {table} while it was outside the publication are not \
-                 published ({rows})"
-            );
-            warnings.push(Hint::new(message).also(hint));
+            let what =
+                format!("rows committed to {table} while it was outside the publication are not published ({rows})");
+            warnings.push(Problem::new(codes::ROWS_BEFORE_PUBLICATION, what).hint(hint));
         }
         let created =
             self.facts.outboxes.iter().filter(|table| table.found.is_none()).map(|table| &table.subject.table);
@@ -328,20 +332,20 @@ impl Preparation {
             new.retain(|name| *name != record.columns.table.to_string());
         }
         if let Some(pid) = self.facts.slot.as_ref().and_then(|slot| slot.active_pid).filter(|_| !new.is_empty()) {
-            let message = format!(
-                "[outbox_rows_maybe_skipped] the relay that reads the slot \"{}\" (pid {pid}) skips the rows of {} unless \
-                 its file lists them, because it is an earlier release or the outboxes are not recorded; restart it \
-                 before the application writes there",
+            let what = format!(
+                "the relay that reads the slot \"{}\" (pid {pid}) skips the rows of {} unless its file lists them, \
+                 because it is an earlier release or the outboxes are not recorded",
                 settings.slot(),
                 new.join(", ")
             );
-            warnings.push(message.into());
+            let hint = "restart it before the application writes there";
+            warnings.push(Problem::new(codes::OUTBOX_ROWS_MAYBE_SKIPPED, what).hint(hint));
         }
         if settings.reads(Input::Messages) && matches!(switch::active_instance(&self.sql, settings).await, Ok(Some(_)))
         {
-            let message = "[outbox_rows_maybe_skipped] the running relay has another file, and skips the messages \
-                           of a prefix that its file lacks; restart it before the application emits them";
-            warnings.push(message.into());
+            let what = "the running relay has another file, and skips the messages of a prefix that its file lacks";
+            let hint = "restart it before the application emits them";
+            warnings.push(Problem::new(codes::OUTBOX_ROWS_MAYBE_SKIPPED, what).hint(hint));
         }
         warnings
     }
@@ -356,18 +360,18 @@ impl Preparation {
             match set_up::apply(&mut self.sql, &self.plan, source).await {
                 Err(error) if !self.plan.added_tables.is_empty() && writers::is_lock_conflict(&error) => {}
                 Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) && publishes_all_tables => {
-                    let message = format!(
-                        "[publication_all_tables] {}; run this command as a superuser, or as the administrator role \
-                         of a managed service",
-                        chain(&error)
-                    );
-                    return Err(CommandError::with_message(Exit::SourceRefused, message).into());
+                    let problem =
+                        Problem::new(codes::PUBLICATION_ALL_TABLES, "cannot create a publication FOR ALL TABLES")
+                            .because(error)
+                            .hint("run this command as a superuser, or as the administrator role of a managed service");
+                    return Err(CommandError::refusal(problem).into());
                 }
                 result => return Ok(result?),
             }
             let is_relay = self.wanted.caller == Caller::Relay;
-            let report =
-                |line: &str| if is_relay { events::warning_text(line) } else { crate::output::error_line(line) };
+            let report = |wait: &Problem| {
+                if is_relay { events::warning(wait) } else { crate::output::error_line(wait.to_line()) }
+            };
             writers::wait(&self.sql, &self.plan.added_tables, deadline, report).await?;
             // Another instance may have applied the same plan in the meantime.
             let checkpoint = self.facts.checkpoint.take();
@@ -534,7 +538,7 @@ fn denied_checkpoint(grantee: Option<&String>, role: &str) -> Finding {
 }
 
 fn refusal<'a>(problems: impl IntoIterator<Item = &'a Finding>) -> CommandError {
-    CommandError::of_findings(Exit::SourceRefused, problems.into_iter().cloned().collect())
+    CommandError::of_all(Exit::SourceRefused, problems)
 }
 
 /// Creates the DLQ topic if the configuration needs one. Returns a message if this call created it.
@@ -562,17 +566,5 @@ async fn load_checkpoint(store: &mut AnyStore) -> Result<(Option<Checkpoint>, bo
     match loaded {
         Err(error) if error.is_missing_topic() => Ok((None, true)),
         loaded => Ok((loaded?, false)),
-    }
-}
-
-impl SetupError {
-    /// Returns whether the same request may succeed later without an operator.
-    pub(crate) fn is_transient(&self) -> bool {
-        match self {
-            Self::Postgres(error) => error.class().is_retried(),
-            Self::Checkpoint(error) => error.is_retried(),
-            Self::Dlq(error) => error.exit() == Exit::Unreachable,
-            Self::Refused(error) => error.exit == Exit::Unreachable,
-        }
     }
 }

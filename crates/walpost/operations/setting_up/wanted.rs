@@ -1,5 +1,7 @@
 //! Says which database objects a relay's settings need. `walpost_postgres` plans and creates them.
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::objects::RelayTable;
@@ -35,8 +37,8 @@ impl Extras {
     /// Fails if these settings have nothing that the options could apply to.
     pub(crate) fn validate(&self, settings: &Settings) -> Result<(), CommandError> {
         if self.with_enqueue && settings.outboxes().is_empty() {
-            let message = "[enqueue_unsupported] walpost.enqueue needs an [[outbox]] with the key `table`";
-            return Err(CommandError::usage(message));
+            let what = "walpost.enqueue needs an [[outbox]] with the key `table`";
+            return Err(CommandError::usage(Problem::new(codes::ENQUEUE_UNSUPPORTED, what)));
         }
         Ok(())
     }

@@ -5,9 +5,10 @@
 use std::convert::Infallible;
 
 use tokio::sync::mpsc;
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::codes;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch, Progress, SettledRows};
+use walpost_core::problem::Problem;
 
 /// A handle to the task that writes checkpoints.
 #[derive(Debug)]
@@ -43,7 +44,7 @@ impl Checkpoints for CommittedBySink {
 /// Why a checkpoint was not written.
 #[derive(Debug)]
 pub(super) struct StoreFailure {
-    pub(super) reason: String,
+    pub(super) reason: Problem,
     /// Whether a retry cannot help, because another relay has claimed the checkpoint or it was removed.
     pub(super) is_final: bool,
 }
@@ -64,7 +65,7 @@ impl Checkpointer {
                 let outcome = store
                     .save(&checkpoint)
                     .await
-                    .map_err(|error| StoreFailure { reason: chain(&error), is_final: is_final(&error) });
+                    .map_err(|error| StoreFailure { is_final: is_final(&error), reason: error.into() });
                 if outgoing.send(outcome).await.is_err() {
                     break;
                 }
@@ -110,7 +111,7 @@ impl Checkpointer {
 impl StoreFailure {
     /// Returns the failure for a task that has exited. The next connection starts a new one.
     fn no_writer() -> Self {
-        Self { reason: "[unexpected] the checkpoint writer exited".to_owned(), is_final: true }
+        Self { reason: Problem::new(codes::UNEXPECTED, "the checkpoint writer exited"), is_final: true }
     }
 }
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::port::Describe;
+use walpost_core::problem::Problem;
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
 use walpost_core::table::name_lookup::{NameLookup, NameRequest};
@@ -153,7 +153,7 @@ impl Describer {
     }
 }
 
-impl<E: std::error::Error> DescribeTimeouts<E> {
+impl<E: Into<Problem>> DescribeTimeouts<E> {
     async fn describe_with_retries<D: Describe<Error = E>>(
         &mut self,
         catalog: &mut D,
@@ -172,7 +172,7 @@ impl<E: std::error::Error> DescribeTimeouts<E> {
                 heard_at = Instant::now();
             }
             let wait = self.backoff.next_wait();
-            events::undescribed(request.table(), &chain(&error), self.backoff.tries(), wait);
+            events::undescribed(request.table(), error.into(), self.backoff.tries(), wait);
             if heard_at.elapsed() >= self.silence {
                 return Err(DescribeError::Silent);
             }

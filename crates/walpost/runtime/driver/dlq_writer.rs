@@ -18,8 +18,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use walpost_core::dlq::deferral::Deferral;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, TableNames};
 use walpost_core::port::{DeadLetters, Ticket};
+use walpost_core::problem::Problem;
 
-use crate::backends::dlq::{self, AnyDlq};
+use crate::backends::dlq::AnyDlq;
 
 /// How often to poll for marked entries while none are being processed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -68,16 +69,16 @@ pub(crate) struct DlqWriter {
 pub(super) struct UnreadableRequests {
     pub(super) since: Instant,
     /// The last error, or `None` if the poll has not returned yet.
-    pub(super) reason: Option<Arc<str>>,
+    pub(super) reason: Option<Arc<Problem>>,
 }
 
 /// A failure of the DLQ task.
 #[derive(Debug)]
 pub(super) enum Failed {
     /// A request from the session failed.
-    Request(String),
+    Request(Problem),
     /// A poll failed. `is_new` is false if the previous poll failed too.
-    Poll { reason: Arc<str>, is_new: bool },
+    Poll { reason: Arc<Problem>, is_new: bool },
     /// The task has exited.
     Exited,
 }
@@ -116,33 +117,28 @@ impl DlqWriter {
     /// a key do not wait for its dead letters.
     ///
     /// Must be called within a `LocalSet`. When the writer is dropped, the task finishes its current call and ends.
-    pub(crate) fn start<L: DeadLetters + 'static>(
-        store: L,
-        is_overtaking: bool,
-        describe: impl Fn(&L::Error) -> String + 'static,
-    ) -> Self {
-        Self::with_poll_interval(POLL_INTERVAL, store, is_overtaking, describe)
+    pub(crate) fn start<L: DeadLetters + 'static>(store: L, is_overtaking: bool) -> Self {
+        Self::with_poll_interval(POLL_INTERVAL, store, is_overtaking)
     }
 
     /// Like [`start`](Self::start), for a store whose inventory has been taken.
     pub(crate) fn of(store: AnyDlq, is_overtaking: bool) -> Self {
         let table_names = store.table_names();
         let deferral = store.deferral();
-        Self { table_names, deferral, ..Self::start(store, is_overtaking, dlq::Error::with_remedy) }
+        Self { table_names, deferral, ..Self::start(store, is_overtaking) }
     }
 
     pub(super) fn with_poll_interval<L: DeadLetters + 'static>(
         poll_interval: Duration,
         mut store: L,
         is_overtaking: bool,
-        describe: impl Fn(&L::Error) -> String + 'static,
     ) -> Self {
         let (calls, mut incoming) = mpsc::channel(1);
         let (outgoing, responses) = mpsc::channel(1);
         tokio::task::spawn_local(async move {
             while let Some(call) = tidy_while_idle(&mut store, &mut incoming).await {
                 let is_poll = matches!(call, Call::Poll(_));
-                let failed = |error| match describe(&error) {
+                let failed = |error: L::Error| match Into::<Problem>::into(error) {
                     reason if is_poll => Failed::Poll { reason: reason.into(), is_new: true },
                     reason => Failed::Request(reason),
                 };

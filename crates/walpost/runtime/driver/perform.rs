@@ -9,6 +9,7 @@ use walpost_core::codes;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::port::{Refusal, Source, Ticket, TransactionalSink};
 use walpost_core::position::Progress;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::protocol::frame::StatusUpdate;
@@ -147,7 +148,10 @@ impl<S: Source> Driver<'_, S> {
         match &mut self.dlq_writer {
             Some(dlq_writer) => dlq_writer.request(request),
             // Every policy that dead-letters rows has a writer, so this should not happen.
-            None => self.session.dlq_failed("no DLQ store is configured", self.clock.now()),
+            None => {
+                self.session
+                    .dlq_failed(Problem::new(codes::UNEXPECTED, "no DLQ store is configured"), self.clock.now());
+            }
         }
     }
 

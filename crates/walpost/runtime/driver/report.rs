@@ -3,6 +3,7 @@
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::Marked;
 use walpost_core::port::{Delivery, Source, Ticket};
+use walpost_core::problem::logged;
 use walpost_core::time::Timestamp;
 
 use super::checkpointer::StoreFailure;
@@ -136,13 +137,17 @@ impl<S: Source> Driver<'_, S> {
         match outcome {
             Ok(()) => self.session.checkpointed(),
             Err(StoreFailure { reason, is_final: false }) => {
-                tracing::warn!(code = "checkpoint_write_failed", reason, "cannot write the checkpoint; retrying");
+                tracing::warn!(
+                    code = "checkpoint_write_failed",
+                    reason = logged::reason(reason),
+                    "cannot write the checkpoint; retrying"
+                );
                 self.session.checkpoint_failed(self.clock.now());
             }
             Err(StoreFailure { reason, is_final: true }) => {
                 tracing::error!(
                     code = "checkpoint_fenced",
-                    reason,
+                    reason = logged::reason(reason),
                     "this relay can no longer write the checkpoint; closing the stream"
                 );
                 self.session.checkpoint_failed(self.clock.now());
@@ -198,7 +203,7 @@ impl<S: Source> Driver<'_, S> {
         match failed {
             Failed::Request(reason) => {
                 events::dlq_failed(&reason);
-                self.session.dlq_failed(&reason, self.clock.now());
+                self.session.dlq_failed(reason, self.clock.now());
             }
             // A failed poll holds up no rows, so the session is not notified.
             Failed::Poll { reason, is_new } => {

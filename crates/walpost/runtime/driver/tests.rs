@@ -14,8 +14,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use fakes::{Broker, CatalogError, FakeCatalog, FakeDlq, Seen, Store, Stream, StreamEnded};
 use tokio::task::LocalSet;
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::position::{Checkpoint, Epoch, SystemIdentifier, Timeline};
+use walpost_core::problem::Problem;
 use walpost_core::protocol::frame::XLogData;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput;
@@ -30,6 +32,11 @@ use walpost_core::wal::session::{Settings, Start, TransactionLimits};
 use super::describer::DescribeTimeouts;
 use super::*;
 use crate::telemetry::status::SharedStatus;
+
+/// Returns a problem whose code does not matter.
+fn problem(what: &str) -> Problem {
+    Problem::new(codes::UNEXPECTED, what)
+}
 
 const START: u64 = 0x1000;
 const RELATION: u32 = 16_401;
@@ -83,7 +90,7 @@ impl Fixture {
     }
 
     fn failing(mut self, class: Class) -> Self {
-        self.broker.outcome = Err(Failure::new(class, "it failed"));
+        self.broker.outcome = Err(Failure::new(class, problem("it failed")));
         self
     }
 
@@ -122,8 +129,7 @@ impl Fixture {
             let mut recorder = Recorder::new(status);
             let signals = Signals { stop, server_gone, recorder: &mut recorder };
             let describer = describer(catalog);
-            let dlq_store =
-                dlq_store.map(|store| DlqWriter::with_poll_interval(poll_interval, store, false, with_remedy));
+            let dlq_store = dlq_store.map(|store| DlqWriter::with_poll_interval(poll_interval, store, false));
             let workers = Workers { checkpointer: checkpointer(), describer, dlq_writer: dlq_store };
             let limits =
                 super::SinkLimits { room: || walpost_core::port::Window::UNLIMITED, stop: None, may_drain: |_| false };
@@ -137,10 +143,6 @@ impl Fixture {
 }
 
 /// Formats a DLQ error with a remedy.
-fn with_remedy(error: &fakes::DlqError) -> String {
-    format!("{error}; restart it")
-}
-
 fn start() -> Start {
     Start::at(Lsn::new(START), Timeline(1), 1)
 }

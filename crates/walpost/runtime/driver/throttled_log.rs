@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use walpost_core::codes;
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey, deferral};
+use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey};
 use walpost_core::port::Ticket;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
@@ -83,10 +83,10 @@ impl DeadLetterLog {
         let Some(key) = &entry.parking_key else { return };
         match &entry.cause {
             Cause::Parked => {}
-            Cause::Route(reason) if deferral::is_deferred(reason) && self.deferred_keys.len() < MAX_KEYS => {
+            Cause::Deferred(_) if self.deferred_keys.len() < MAX_KEYS => {
                 self.deferred_keys.insert(key.clone());
             }
-            Cause::Row(_) | Cause::Route(_) => {
+            Cause::Row(_) | Cause::Route(_) | Cause::Deferred(_) => {
                 self.deferred_keys.remove(key);
             }
         }
@@ -135,7 +135,7 @@ impl ConclusionLog {
         match conclusion {
             Conclusion::Sent => self.sent += 1,
             Conclusion::Dropped => self.dropped += 1,
-            Conclusion::Returned(reason) if deferral::is_deferred(reason) => return,
+            Conclusion::Returned(Cause::Deferred(_)) => return,
             Conclusion::Returned(_) => self.failed += 1,
         }
         if self.total() <= LINES_PER_INTERVAL {

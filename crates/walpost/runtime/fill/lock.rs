@@ -3,6 +3,8 @@
 use std::rc::Rc;
 
 use tokio::task::JoinSet;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 
@@ -27,8 +29,11 @@ impl RepairLock {
         let sql = Rc::new(settings.connect(STATEMENT_TIMEOUT).await?);
         if let Err(pid) = repair::lock(&sql, slot).await? {
             let process = pid.map(|pid| format!(" (server process {pid})")).unwrap_or_default();
-            let message = format!("[repair_in_progress] another session{process} is repairing the slot \"{slot}\"");
-            return Err(CommandError::with_message(Exit::SlotBusy, message));
+            let message = Problem::new(
+                codes::REPAIR_IN_PROGRESS,
+                format!("another session{process} is repairing the slot \"{slot}\""),
+            );
+            return Err(CommandError::new(Exit::SlotBusy, message));
         }
         sql.execute_batch(IDLE_TIMEOUT).await?;
         let pinged = Rc::clone(&sql);

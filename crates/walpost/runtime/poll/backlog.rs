@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::poll::work_time::WorkTime;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::log_finding;
 use walpost_postgres::Error as PostgresError;
@@ -51,7 +51,7 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
             Ok::<_, PostgresError>(rows)
         };
         let counted = counted.await;
-        upkeep.record(counted.as_ref().map(drop).map_err(|error| chain(error)));
+        upkeep.record(counted.as_ref().map(drop).map_err(Problem::from));
         let was_failing = std::mem::replace(&mut is_failing, counted.is_err());
         match counted {
             Ok((new, retrying)) => {
@@ -60,7 +60,7 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
                 snapshot.new_rows = new;
             }
             Err(_) if was_failing => {}
-            Err(error) => log_finding!(&finding.clone().cause(chain(&error))),
+            Err(error) => log_finding!(&finding.clone().because(&error)),
         }
         let work =
             if is_failing { Duration::ZERO } else { count_time.after_run(status.clock().now().since(started_at)) };

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::poll::Outcomes;
+use walpost_core::problem::Problem;
 use walpost_core::table::TableName;
 use walpost_core::time::Moment;
 
@@ -75,13 +77,19 @@ impl ChangedRows {
     }
 
     /// Returns why the relay is not ready, if a row is looping.
-    pub(super) fn failure(&mut self, now: Moment) -> Option<String> {
+    pub(super) fn failure(&mut self, now: Moment) -> Option<Problem> {
         self.rows.retain(|_, misses| now.since(misses.last_at) < self.memory);
         let (id, _) = self.rows.iter().find(|(_, misses)| misses.count >= LOOPING)?;
-        Some(format!(
-            "[poll_row_keeps_changing] row {id} of {} is published again and again, because it is updated each time \
-             before the relay can mark it; stop updating unsent rows",
-            self.table
-        ))
+        Some(
+            Problem::new(
+                codes::POLL_ROW_KEEPS_CHANGING,
+                format!(
+                    "row {id} of {} is published again and again, because it is updated each time before the relay can \
+                     mark it",
+                    self.table
+                ),
+            )
+            .hint("stop updating unsent rows"),
+        )
     }
 }

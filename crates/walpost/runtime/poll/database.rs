@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::poll::{Grant, Outcomes, Read, Request, Rows};
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_postgres::Error as PostgresError;
@@ -30,13 +31,13 @@ use crate::telemetry::server::wall_clock;
 
 /// The result of a request. An error is its message.
 pub(super) enum Response {
-    Leased(Result<Grant, String>),
+    Leased(Result<Grant, Problem>),
     /// The rows, and the column of each value that their records do not preserve. Also why a bucket waits for a
     /// schema, if one does, and the server's time.
-    Read(Result<(Vec<Rows>, Vec<Arc<str>>), String>, Option<Failure>, Duration),
+    Read(Result<(Vec<Rows>, Vec<Arc<str>>), Problem>, Option<Failure>, Duration),
     /// The outcomes, and which of them were not stored.
-    Written(Vec<Outcomes>, Result<Written, String>),
-    Swept(Result<Sweep, String>),
+    Written(Vec<Outcomes>, Result<Written, Problem>),
+    Swept(Result<Sweep, Problem>),
     /// The outcomes that were held, after another attempt to store them. It answers no request.
     Retried(Vec<Outcomes>, Written),
 }
@@ -163,7 +164,7 @@ impl Worker {
                             held.replace(remaining);
                             let _ = responses.send(Response::Retried(waiting.outcomes(), written));
                         }
-                        Ok(table.sweep_except(sql, &mut unreleased).await?)
+                        Ok(table.sweep(sql, &mut unreleased).await?)
                     };
                     Response::Swept(self.attempt(work).await)
                 }
@@ -186,7 +187,7 @@ impl Worker {
         }
     }
 
-    async fn attempt<T>(&mut self, work: impl AsyncFnOnce(&Session) -> Result<T, SetupError>) -> Result<T, String> {
+    async fn attempt<T>(&mut self, work: impl AsyncFnOnce(&Session) -> Result<T, SetupError>) -> Result<T, Problem> {
         let result = async {
             let session = match self.session.take().filter(|session| !session.is_closed()) {
                 Some(session) => session,
@@ -196,7 +197,7 @@ impl Worker {
             self.session = Some(session);
             Ok::<_, SetupError>(result)
         };
-        result.await.map_err(|error| CommandError::from(error).messages().join("; "))
+        result.await.map_err(Problem::from)
     }
 }
 
@@ -211,7 +212,7 @@ pub(super) async fn connect(settings: &Settings) -> Result<Session, PostgresErro
 fn write_failure(error: WriteError) -> SetupError {
     match error {
         WriteError::Statement(error) => error.into(),
-        WriteError::TooManyRows(message) => CommandError::with_message(Exit::SourceRefused, message).into(),
+        WriteError::TooManyRows(message) => CommandError::new(Exit::SourceRefused, message).into(),
     }
 }
 

@@ -4,7 +4,6 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::diagnostics::finding::Severity;
 use walpost_core::poll::Grant;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::log_finding;

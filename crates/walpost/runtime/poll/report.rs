@@ -8,8 +8,10 @@ use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::poll::{Failed, Outcomes, Poller, Request, Row};
 use walpost_core::port::Delivery;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::logged;
 use walpost_core::record::Record;
 use walpost_core::table::TableName;
 use walpost_core::time::{Moment, Timestamp};
@@ -49,7 +51,7 @@ enum Statement {
 struct StatementState {
     requested_at: Option<Moment>,
     /// The error of the last attempt, and when it was logged.
-    failure: Option<(String, Moment)>,
+    failure: Option<(Problem, Moment)>,
 }
 
 pub(super) struct Reporter {
@@ -160,7 +162,7 @@ impl Reporter {
             }
             Response::Swept(sweep) => (Statement::Sweep, sweep.as_ref().map(|sweep| self.report.swept(*sweep))),
         };
-        self.finished(statement, result.map_err(String::as_str), now);
+        self.finished(statement, result, now);
     }
 
     fn held(&mut self, held: &HeldOutcomes, now: Moment) {
@@ -185,7 +187,7 @@ impl Reporter {
         }
     }
 
-    fn finished(&mut self, statement: Statement, result: Result<(), &str>, now: Moment) {
+    fn finished(&mut self, statement: Statement, result: Result<(), &Problem>, now: Moment) {
         let was_failing = self.statements.iter().any(|state| state.failure.is_some());
         let last = std::mem::take(&mut self.statements[statement as usize]).failure;
         let Err(reason) = result else {
@@ -197,10 +199,15 @@ impl Reporter {
         let others = self.statements.iter().filter_map(|state| state.failure.as_ref());
         let logged = others.chain(&last).find(|(known, at)| known == reason && now.since(*at) < LOG_INTERVAL);
         let logged_at = logged.map(|(_, at)| *at).unwrap_or_else(|| {
-            tracing::warn!(code = "poll_statement_failed", ?statement, reason, "a database statement failed; retrying");
+            tracing::warn!(
+                code = "poll_statement_failed",
+                ?statement,
+                reason = logged::reason(reason),
+                "a database statement failed; retrying"
+            );
             now
         });
-        self.statements[statement as usize].failure = Some((reason.to_owned(), logged_at));
+        self.statements[statement as usize].failure = Some((reason.clone(), logged_at));
         self.report.failed_statements += 1;
     }
 
@@ -213,11 +220,8 @@ impl Reporter {
         self.next_copy_at = Some(now.after(COPY_INTERVAL));
         let waited = self.statements.iter().filter_map(|state| Some(now.since(state.requested_at?))).max();
         let hang = waited.filter(|waited| *waited >= self.stalled_after).map(|waited| {
-            format!(
-                "[poll_statement_stalled] a statement has run for {} s; check for locks on {}",
-                waited.as_secs(),
-                self.table
-            )
+            Problem::new(codes::POLL_STATEMENT_STALLED, format!("a statement has run for {} s", waited.as_secs()))
+                .hint(format!("check for locks on {}", self.table))
         });
         let failure = self.statements.iter().find_map(|state| Some(state.failure.as_ref()?.0.clone()));
         let failure = failure.or(hang).or_else(|| self.changed_rows.failure(now));
@@ -293,15 +297,17 @@ impl Reporter {
 }
 
 fn log_failed_row(table: &TableName, failed: &Failed) {
-    let Failed { id: row, attempts, reason, retry_after, label, .. } = failed;
+    let Failed { id: row, attempts, problem, retry_after, label, .. } = failed;
     let attempt = &(label.clone(), *attempts);
     match retry_after.map(|delay| delay.as_millis()) {
         Some(wait_ms) => about!(
-            warn, target: module_path!(), attempt, code = "row_retrying", %table, row, attempts, wait_ms, reason,
+            warn, target: module_path!(), attempt, code = "row_retrying", %table, row, attempts, wait_ms,
+            reason = logged::reason(problem),
             "cannot publish an event; retrying"
         ),
         None => about!(
-            warn, target: module_path!(), attempt, code = "row_dead", %table, row, attempts, reason,
+            warn, target: module_path!(), attempt, code = "row_dead", %table, row, attempts,
+            reason = logged::reason(problem),
             "an event has failed; to inspect it, run: {}", command("dlq list")
         ),
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use walpost_core::poll::{Poller, Rows};
+use walpost_core::problem::Problem;
 use walpost_core::time::Moment;
 
 use crate::config::settings::Sink;
@@ -32,7 +33,7 @@ enum State {
     /// The topic was refused before, and the poller does not know yet that it is open.
     Reopened,
     Refused {
-        reason: String,
+        reason: Problem,
         since: Instant,
         asked_at: Instant,
     },
@@ -110,7 +111,7 @@ impl Topics {
     }
 
     #[cfg_attr(not(feature = "kafka"), allow(unused_variables, clippy::unused_async, reason = "only Kafka has topics"))]
-    async fn refusal(&self, topic: &str) -> Option<String> {
+    async fn refusal(&self, topic: &str) -> Option<Problem> {
         #[cfg(feature = "kafka")]
         if let Some(lookup) = &self.lookup {
             return lookup.refusal(topic).await;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use walpost_core::codes;
-use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
@@ -75,20 +74,18 @@ impl Warnings {
 
     pub(super) fn failed(&mut self, subject: &str, error: &CommandError) {
         self.has_failed = true;
-        for Problem { code, what, cause, hint } in error.problems() {
-            let logged = Problem { code, what, cause, hint: hint.clone() };
-            let reason = Problem { hint: Hint::default(), ..logged.clone() };
-            let finding =
-                Finding::warning(codes::PRUNE_FAILED, subject, "cannot prune; retrying in the next round", hint);
+        for problem in &error.problems {
+            let code = problem.code;
+            let what = "cannot prune; retrying in the next round";
+            let finding = Finding::warning(codes::PRUNE_FAILED, subject, what, "").because(problem);
             let is_same =
                 |known: &Finding| known.is_same_problem(&finding) && known.codes_of_cause().next() == Some(code);
             if !self.previous.iter().any(is_same) {
-                let entry = Finding { hint: Hint::default(), ..finding.clone() };
-                log_finding!(&entry.cause(logged.without_code()), cause = code.name());
+                log_finding!(&finding, cause = code.name());
             }
             let may_pass = error.exit == Exit::Unreachable || code == codes::POSTGRES_REFUSED;
             if !may_pass || self.failed_rounds + 1 >= LASTING_FAILURES {
-                self.current.push(finding.cause(reason.to_string()));
+                self.current.push(finding);
             }
         }
     }
@@ -115,21 +112,20 @@ impl Warnings {
         let table = target.name();
         let stuck = target.other_relays.first().filter(|relay| self.is_stuck(table, relay.released_xid));
         let mut reasons = Vec::new();
+        let keeping = Finding::warning(codes::PRUNE_KEEPS_ROWS, format!("outbox {table}"), "keeping expired rows", "");
         if let Some(relay) = stuck.filter(|_| tally.for_other_relays > 0) {
-            reasons.push((tally.for_other_relays, prune::other_relay_reason(relay).to_string(), Hint::default()));
+            reasons.push((tally.for_other_relays, keeping.clone().cause(prune::other_relay_reason(relay))));
         }
         if tally.unproven > 0 {
             let hint = prune::unproven_hint(&target.table, older_than);
-            reasons.push((tally.unproven, unproven_reason(target).to_owned(), hint));
+            reasons.push((tally.unproven, keeping.cause(unproven_reason(target)).hint(hint)));
         }
-        for (rows, reason, hint) in reasons {
-            let finding =
-                Finding::warning(codes::PRUNE_KEEPS_ROWS, format!("outbox {table}"), "keeping expired rows", hint);
+        for (rows, mut finding) in reasons {
             if !has(&self.previous, &finding) {
-                log_finding!(&finding.clone().cause(&reason), %table, rows);
+                log_finding!(&finding, %table, rows);
             }
-            self.current
-                .push(Finding { message: format!("keeping expired rows ({rows})"), ..finding }.because(&reason));
+            finding.what = format!("keeping expired rows ({rows})");
+            self.current.push(finding);
         }
         if tally.unconfirmed > 0 && self.horizon.is_some_and(|(_, since)| since.elapsed() >= OPEN_TRANSACTION_LIMIT) {
             self.transaction_is_open();

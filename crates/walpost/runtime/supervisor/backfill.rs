@@ -20,6 +20,7 @@ use walpost_core::continuity::Occasion;
 use walpost_core::diagnostics::failure::Class;
 use walpost_core::port::Source as _;
 use walpost_core::position::NO_TIMELINE;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{Lifetime, raise};
@@ -146,12 +147,13 @@ impl Supervisor {
                 let decode =
                     |record: Vec<u8>| crate::operations::recovering::backfill::decode(stored.started_at, &record);
                 let committed = record.map_or(Ok(None), decode).map_err(|reason| {
-                    let message = format!(
-                        "[backfill_invalid] cannot read the backfill's progress in {}: {reason}; to start again, with \
-                         duplicates, delete its row from walpost.backfill",
-                        topic.place()
-                    );
-                    AttemptEnd::BackfillFailed(CommandError::with_message(Exit::CheckpointRefused, message))
+                    let message = Problem::new(
+                        codes::BACKFILL_INVALID,
+                        format!("cannot read the backfill's progress in {}", topic.place()),
+                    )
+                    .cause(reason)
+                    .hint("to start again, with duplicates, delete its row from walpost.backfill");
+                    AttemptEnd::BackfillFailed(CommandError::new(Exit::CheckpointRefused, message))
                 })?;
                 Ok(committed.filter(|cursor| cursor.rows >= stored.rows).unwrap_or_else(|| in_table(stored.started_at)))
             }
@@ -278,22 +280,21 @@ async fn finish(progress: &Progress, settings: &Settings, backfill: &Backfill) -
 
 /// Replaces the error for a bad row, whose usual hint would advance the slot to a synthetic LSN.
 fn without_slot_hint(ending: AttemptEnd) -> AttemptEnd {
-    let cause = match &ending {
-        AttemptEnd::Session { cause: Cause::Broken(SessionError::Row { table, event_id, fault, .. }), .. } => {
-            format!("the row of {table} with the id {}: {}", event_id.as_deref().unwrap_or("NULL"), fault.reason)
+    let (row, cause) = match &ending {
+        AttemptEnd::Session { cause: Cause::Broken(SessionError::Row { table, event_id, error, .. }), .. } => {
+            (format!("the row of {table} with the id {}", event_id.as_deref().unwrap_or("NULL")), Problem::from(error))
         }
         AttemptEnd::Session { cause: Cause::Undeliverable(_, failure), .. }
             if failure.class != Class::Configuration =>
         {
-            format!("a row: {failure}")
+            ("a row".to_owned(), Problem::from(failure))
         }
         _ => return ending,
     };
-    let message = format!(
-        "[row_unpublishable] the backfill cannot publish {cause}; correct or delete the row, or exclude it with \
-         `where` under [outbox.backfill], and restart"
-    );
-    AttemptEnd::BackfillFailed(CommandError::with_message(Exit::BadRow, message))
+    let message = Problem::new(codes::ROW_UNPUBLISHABLE, format!("the backfill cannot publish {row}"))
+        .because(cause)
+        .also("correct or delete the row, or exclude it with `where` under [outbox.backfill], and restart");
+    AttemptEnd::BackfillFailed(CommandError::new(Exit::BadRow, message))
 }
 
 /// Reads the stream until it has passed `until`, without confirming anything.
@@ -303,7 +304,7 @@ async fn read_inserts(stream: &mut Stream, mut inserts: Inserts, until: Lsn) -> 
         stream.next_frames(&mut frames).await?;
         for frame in frames.drain(..) {
             let reached = match &frame {
-                Frame::Keepalive(keepalive) => Some(keepalive.wal_end).filter(|_| !inserts.is_in_transaction()),
+                Frame::Keepalive(keepalive) => (!inserts.is_in_transaction()).then_some(keepalive.wal_end),
                 Frame::XLogData(data) => {
                     let broken =
                         |error| PostgresError::Protocol { phase: Phase::Streaming, reason: format!("{error}") };

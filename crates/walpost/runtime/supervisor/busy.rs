@@ -52,7 +52,7 @@ impl Monitor {
         silence_timeout: Duration,
         limit: &mut Duration,
     ) -> Infallible {
-        let Some(pid) = walsender else { return std::future::pending().await };
+        let Some(pid) = walsender else { match std::future::pending::<Infallible>().await {} };
         let (interval, allowed) = (silence_timeout / CHECKS_PER_TIMEOUT, *limit);
         let mut busy_for = Duration::ZERO;
         loop {

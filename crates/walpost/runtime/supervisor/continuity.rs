@@ -8,7 +8,7 @@ use walpost_core::codes;
 use walpost_core::continuity::{
     Assessment, Certainty, Change, Entries, LateEntry, Occasion, OutboxFacts, PlanNotice, ServerPoint,
 };
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
@@ -56,7 +56,8 @@ impl Checker<'_> {
                 PlanNotice::Detached(partition) => tracing::warn!(
                     code = "outbox_partition_detached",
                     partition,
-                    "a partition was detached while the relay was stopped; rows that are inserted into it are not published"
+                    "a partition was detached while the relay was stopped; rows that are inserted into it are not \
+                     published"
                 ),
                 PlanNotice::Late { table, entry, has_gap } if is_first_start => {
                     let member = LateMember { table: table.clone(), is_added: *entry == LateEntry::Joined };

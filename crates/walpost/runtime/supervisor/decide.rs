@@ -3,11 +3,14 @@
 //! The adapters classify their errors, and this module turns those classes into decisions. Its only side effect is
 //! logging.
 
-use walpost_core::diagnostics::code;
-use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure, chain};
+use walpost_core::codes;
+use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure};
 use walpost_core::position::Identity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::log_finding;
+use walpost_core::problem::logged;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::session::{Cause, SessionError};
 use walpost_core::wal::startup::StartState;
@@ -17,9 +20,7 @@ use walpost_postgres::client::error::{Class, Error as PostgresError, Phase};
 use super::progress::Unfinished;
 use crate::backends::{checkpoint, dlq};
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
-use crate::operations::error::SetupError;
-use crate::telemetry::events;
+use crate::operations::error::{SetupError, start_error};
 
 const UNDEFINED_OBJECT: &str = "42704";
 
@@ -92,7 +93,7 @@ pub(super) enum AttemptEnd {
     /// An automatic fill could not start or did not finish.
     FillFailed(CommandError),
     /// The state allows an automatic fill, but these reasons prevent it.
-    Unfillable(StartState, Vec<String>),
+    Unfillable(StartState, Vec<Problem>),
     /// A session ended.
     Session { cause: Cause, unfinished: Unfinished, source_error: Option<PostgresError> },
 }
@@ -174,20 +175,20 @@ pub(super) enum Decision {
     /// Connect again at once.
     Reconnect,
     /// Retry after the next backoff delay.
-    Retry(String),
+    Retry(Problem),
     /// Another process holds the slot: keep checking at short intervals. This is how a second instance stands by.
-    StandBy(String),
+    StandBy(Problem),
     /// Like `StandBy`, but this relay's previous connection holds the slot, so no instance is publishing.
-    Linger(String),
+    Linger(Problem),
     /// Streaming would harm the server: stay disconnected and check again soon.
-    Pause(String),
+    Pause(Problem),
     /// Exit the process.
     End(Result<Exit, CommandError>),
 }
 
 impl Decision {
-    fn end_with(exit: Exit, message: impl Into<String>) -> Self {
-        Self::End(Err(CommandError::with_message(exit, message)))
+    fn end_with(exit: Exit, problem: impl Into<Problem>) -> Self {
+        Self::End(Err(CommandError::new(exit, problem)))
     }
 }
 
@@ -203,37 +204,38 @@ pub(super) struct Relay<'a> {
 
 impl Relay<'_> {
     /// Returns the hint for a row that cannot be published.
-    fn skip_row_hint(self, identity: Identity) -> String {
-        format!(
-            "if the configuration or the topic is wrong, fix it and restart (nothing is lost). To skip the \
-             unpublished rows of this transaction instead, run: {}",
-            self.advance_commands(&position_after(identity.commit_lsn))
-        )
+    fn skip_row_hint(self, identity: Identity) -> Hint {
+        let text = "if the configuration or the topic is wrong, fix it and restart (nothing is lost). To skip the \
+                    unpublished rows of this transaction instead, run: ";
+        Hint::new(text).append(self.advance_commands(&position_after(identity.commit_lsn)))
     }
 
     /// Returns the hint for skipping a transaction that the server cannot send. If not even its Begin message arrived,
     /// the operator can find its commit with another output plugin.
-    fn skip_transaction_hint(self, commit: Option<Lsn>) -> String {
-        let intro = "To skip its unpublished rows instead";
+    fn skip_transaction_hint(self, commit: Option<Lsn>) -> Hint {
+        let intro = Hint::new("To skip its unpublished rows instead, ");
         match commit {
-            Some(commit) => format!("{intro}, run: {}", self.advance_commands(&position_after(commit))),
-            None => format!(
-                "{intro}, find the LSN of its COMMIT by running in one session: SELECT \
-                 pg_copy_logical_replication_slot('{}', 'walpost_look', true, 'test_decoding'), then SELECT lsn, data \
-                 FROM pg_logical_slot_peek_changes('walpost_look', NULL, NULL, 'skip-empty-xacts', 'on'). With that \
-                 LSN, run: {}",
-                self.slot,
-                self.advance_commands("'LSN'")
-            ),
+            Some(commit) => intro.text("run: ").append(self.advance_commands(&position_after(commit))),
+            None => intro
+                .text("find the LSN of its COMMIT by running in one session: ")
+                .sql(format!(
+                    "SELECT pg_copy_logical_replication_slot('{}', 'walpost_look', true, 'test_decoding')",
+                    self.slot
+                ))
+                .text(", then ")
+                .sql(
+                    "SELECT lsn, data FROM pg_logical_slot_peek_changes('walpost_look', NULL, NULL, \
+                      'skip-empty-xacts', 'on')",
+                )
+                .text(". With that LSN, run: ")
+                .append(self.advance_commands("'LSN'")),
         }
     }
 
     /// Returns the commands that advance the slot to `to`.
-    fn advance_commands(self, to: &str) -> String {
-        let Self { slot, keeps_a_checkpoint, .. } = self;
-        let adopt =
-            if keeps_a_checkpoint { format!(", then {}", command("checkpoint adopt-slot")) } else { String::new() };
-        format!("SELECT pg_replication_slot_advance('{slot}', {to}){adopt}")
+    fn advance_commands(self, to: &str) -> Hint {
+        let advance = Hint::default().sql(format!("SELECT pg_replication_slot_advance('{}', {to})", self.slot));
+        if self.keeps_a_checkpoint { advance.text(", then ").walpost("checkpoint adopt-slot") } else { advance }
     }
 }
 
@@ -249,68 +251,58 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
     match ending {
         AttemptEnd::StoppedBefore(unfinished) => stopped(unfinished),
         AttemptEnd::CheckpointMoved => {
-            Decision::Retry("[checkpoint_moved] the checkpoint changed while connecting".to_owned())
+            Decision::Retry(Problem::new(codes::CHECKPOINT_MOVED, "the checkpoint changed while connecting"))
         }
-        AttemptEnd::Synchronous(conflict) => Decision::Pause(conflict.to_string()),
-        AttemptEnd::NoPrimary(state) => Decision::Retry(state.message()),
-        AttemptEnd::Start(state @ StartState::SlotBusy { .. }) => Decision::StandBy(state.message()),
+        AttemptEnd::Synchronous(conflict) => Decision::Pause(conflict.problem()),
+        AttemptEnd::NoPrimary(state) => Decision::Retry(statement(&state)),
+        AttemptEnd::Start(state @ StartState::SlotBusy { .. }) => Decision::StandBy(statement(&state)),
         // The walsender is hung, or has not noticed the disconnect yet.
-        AttemptEnd::Lingering(state) => Decision::Linger(format!(
-            "[slot_held_by_own_connection] {}, which is this relay's previous connection: the walsender is hung or \
-             has not noticed the disconnect; wait for it to exit, or terminate it with: SELECT \
-             pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '{slot}'",
-            code::split(&state.message()).1
-        )),
-        AttemptEnd::Start(state) => {
-            let message = events::with_remedy(&state.message(), state.remedy().as_deref());
-            Decision::end_with(Exit::of_start(&state), message)
-        }
+        AttemptEnd::Lingering(state) => Decision::Linger(lingering(&state, slot)),
+        AttemptEnd::Start(state) => Decision::End(Err(start_error(&state))),
         AttemptEnd::Unpublished(finding) => Decision::End(Err(CommandError::refusal(&finding))),
         AttemptEnd::SchemaMismatch(findings) => schema_mismatch(&findings),
-        AttemptEnd::OrphanedDlq(finding) => {
-            Decision::End(Err(CommandError::of_findings(Exit::CheckpointRefused, vec![finding])))
-        }
+        AttemptEnd::OrphanedDlq(finding) => Decision::End(Err(CommandError::new(Exit::CheckpointRefused, finding))),
         // The slot was dropped after the startup checks. The next attempt's checks report that with its own exit code.
         AttemptEnd::Postgres(error @ PostgresError::Server { phase: Phase::Starting, .. })
             if error.sqlstate() == Some(UNDEFINED_OBJECT) =>
         {
-            Decision::Retry(chain(&error))
+            Decision::Retry(error.problem())
         }
-        AttemptEnd::Postgres(error) => decide_by_class(error.class(), &chain(&error), Exit::SourceRefused),
+        AttemptEnd::Postgres(error) => decide_by_class(error.class(), error.problem(), Exit::SourceRefused),
         AttemptEnd::Checkpoint(error) => checkpoint_failed(&error),
-        AttemptEnd::CheckpointUnavailable(error) => Decision::Retry(error.with_remedy()),
+        AttemptEnd::CheckpointUnavailable(error) => Decision::Retry(error.problem()),
         AttemptEnd::CheckpointGone { place, confirmed } => Decision::end_with(
             Exit::CheckpointRefused,
-            format!(
-                "[checkpoint_removed] this relay's checkpoint in {place} was replaced by an older one: the topic was \
-                 recreated and a checkpoint was written to it since; restart to resume from that checkpoint, or from \
-                 the slot's confirmed position {confirmed} if that is later (nothing is lost, but records after that \
-                 point are published again)"
-            ),
+            Problem::new(
+                codes::CHECKPOINT_REMOVED,
+                format!("this relay's checkpoint in {place} was replaced by an older one"),
+            )
+            .cause("the topic was recreated and a checkpoint was written to it since")
+            .hint(format!(
+                "restart to resume from that checkpoint, or from the slot's confirmed position {confirmed} if that is \
+                 later (nothing is lost, but records after that point are published again)"
+            )),
         ),
-        AttemptEnd::DlqUnavailable(error) => Decision::Retry(error.with_remedy()),
+        AttemptEnd::DlqUnavailable(error) => Decision::Retry(error.problem()),
         // Either another instance has taken over, or this relay's Kafka transaction timed out. Standing by covers both:
         // the relay waits while another instance holds the slot, and reconnects if the slot is free.
-        AttemptEnd::Fenced(failure) => Decision::StandBy(failure.reason),
+        AttemptEnd::Fenced(failure) => Decision::StandBy(failure.into()),
         AttemptEnd::Transaction(failure) => transaction_failed(failure, sink_refusal),
         AttemptEnd::Dlq(error) => dlq_failed(&error, sink_refusal),
         AttemptEnd::SetupRefused(error) | AttemptEnd::BackfillFailed(error) => Decision::End(Err(error)),
         AttemptEnd::FillFailed(error) => fill_failed(error),
-        AttemptEnd::Unfillable(state, mut reasons) => {
-            let what = format!(
-                "[fill_not_possible] the relay cannot fill the gap by itself; fix the causes below and restart it, or \
-                 run: {}",
-                command("repair --fill")
-            );
-            reasons.splice(..0, [state.message(), what]);
-            Decision::End(Err(CommandError::with_messages(Exit::of_start(&state), &reasons)))
+        AttemptEnd::Unfillable(state, reasons) => {
+            let impossible = Problem::new(codes::FILL_NOT_POSSIBLE, "the relay cannot fill the gap by itself")
+                .hint(Hint::new("fix the causes below and restart it, or run: ").walpost("repair --fill"));
+            let problems = [statement(&state), impossible].into_iter().chain(reasons);
+            Decision::End(Err(CommandError::of_all(Exit::of_start(&state), problems)))
         }
         AttemptEnd::Backfilled
         | AttemptEnd::Filled
         | AttemptEnd::PartitionAttached
         | AttemptEnd::StreamChanged
         | AttemptEnd::CommitRepeated => Decision::Reconnect,
-        AttemptEnd::Sink(failure) => Decision::end_with(sink_refusal, failure.reason),
+        AttemptEnd::Sink(failure) => Decision::end_with(sink_refusal, failure),
         AttemptEnd::Undecodable { error, received, commit } => {
             Decision::end_with(Exit::SourceRefused, undecodable(&error, received, commit, relay))
         }
@@ -320,22 +312,34 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
     }
 }
 
-/// Returns the message for a transaction that the server cannot decode or convert. Decoding uses the rows and the
+/// Returns the problem of a transaction that the server cannot decode or convert. Decoding uses the rows and the
 /// catalog as they were at the time, so a fix affects only the table and future writes.
-fn undecodable(error: &PostgresError, received: Lsn, commit: Option<Lsn>, relay: Relay<'_>) -> String {
+fn undecodable(error: &PostgresError, received: Lsn, commit: Option<Lsn>, relay: Relay<'_>) -> Problem {
     let which = match commit {
         Some(commit) => format!("the transaction that committed at {commit}"),
         None => format!("a transaction that committed after {received}"),
     };
-    format!(
-        "[transaction_undecodable] the server can never decode or convert {which}, and sends nothing after it: {}; \
-         nothing is lost, because the slot retains the WAL. Fix the failing row filter of the publication, or the row \
-         that is too large or does not convert to UTF8. Then publish from the tables, with a TIME before the \
-         transaction: {}. {}",
-        chain(error),
-        command("repair --fill --since TIME"),
-        relay.skip_transaction_hint(commit)
-    )
+    let what = format!("the server can never decode or convert {which}, and sends nothing after it");
+    let fix = "nothing is lost, because the slot retains the WAL. Fix the failing row filter of the publication, or \
+               the row that is too large or does not convert to UTF8. Then publish from the tables, with a TIME before \
+               the transaction: ";
+    let hint =
+        Hint::new(fix).walpost("repair --fill --since TIME").text(". ").append(relay.skip_transaction_hint(commit));
+    Problem::new(codes::TRANSACTION_UNDECODABLE, what).because(error).hint(hint)
+}
+
+/// Returns what a start state says, without the step that an operator would take if the relay had exited.
+fn statement(state: &StartState) -> Problem {
+    start_error(state).problem().without_hint()
+}
+
+fn lingering(state: &StartState, slot: &str) -> Problem {
+    let what = format!("{}, which is this relay's previous connection", statement(state).what);
+    let terminate =
+        format!("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '{slot}'");
+    Problem::new(codes::SLOT_HELD_BY_OWN_CONNECTION, what)
+        .cause("the walsender is hung or has not noticed the disconnect")
+        .hint(Hint::new("wait for it to exit, or terminate it with: ").sql(terminate))
 }
 
 /// Decides what to do after a session has ended.
@@ -348,28 +352,25 @@ fn session_ended(
     match cause {
         Cause::Stopped => stopped(unfinished),
         Cause::SourceLost => match source_error {
-            Some(error) => decide_by_class(error.class(), &chain(&error), Exit::SourceRefused),
-            None => Decision::Retry("[postgres_stream_ended] the relay closed the stream".to_owned()),
+            Some(error) => decide_by_class(error.class(), error.problem(), Exit::SourceRefused),
+            None => Decision::Retry(Problem::new(codes::POSTGRES_STREAM_ENDED, "the relay closed the stream")),
         },
         Cause::Silent => {
-            Decision::Retry("[postgres_silent] the server sent nothing within wal_sender_timeout".to_owned())
+            Decision::Retry(Problem::new(codes::POSTGRES_SILENT, "the server sent nothing within wal_sender_timeout"))
         }
         Cause::Broken(error @ SessionError::Row { identity, .. }) => {
-            let message = format!("{error}; {}", relay.skip_row_hint(identity));
-            Decision::end_with(Exit::BadRow, message)
+            Decision::end_with(Exit::BadRow, error.problem().also(relay.skip_row_hint(identity)))
         }
-        Cause::Broken(error @ SessionError::Updated(_)) => {
-            Decision::End(Err(CommandError::because(Exit::BadRow, error)))
+        Cause::Broken(error @ SessionError::Updated(_)) => Decision::End(Err(CommandError::new(Exit::BadRow, error))),
+        Cause::Broken(SessionError::Diverged(diverged)) => {
+            let text = "nothing is lost, because the slot retains those rows. Point source.url at the current primary, \
+                        or keep this server and resume from its slot: ";
+            Decision::end_with(
+                Exit::Future,
+                diverged.problem().hint(Hint::new(text).walpost("repair --adopt-slot --yes")),
+            )
         }
-        Cause::Broken(SessionError::Diverged(diverged)) => Decision::end_with(
-            Exit::Future,
-            format!(
-                "{diverged}; nothing is lost, because the slot retains those rows. Point source.url at the current \
-                 primary, or keep this server and resume from its slot: {}",
-                command("repair --adopt-slot --yes")
-            ),
-        ),
-        Cause::Broken(error) => Decision::Retry(chain(&error)),
+        Cause::Broken(error) => Decision::Retry(error.problem()),
         Cause::Aborted(_, failure) => transaction_failed(failure, relay.sink_refusal),
         Cause::Undeliverable(identity, failure) => Decision::End(Err(undeliverable(identity, &failure, relay))),
     }
@@ -378,8 +379,8 @@ fn session_ended(
 /// Decides what to do after a failed fill. The limit on unfinished fills ends the retries.
 fn fill_failed(error: CommandError) -> Decision {
     match error.exit {
-        Exit::SlotBusy => Decision::StandBy(error.to_string()),
-        Exit::Unreachable | Exit::SlotAhead => Decision::Retry(error.to_string()),
+        Exit::SlotBusy => Decision::StandBy(error.problem()),
+        Exit::Unreachable | Exit::SlotAhead => Decision::Retry(error.problem()),
         _ => Decision::End(Err(error)),
     }
 }
@@ -390,8 +391,9 @@ fn schema_mismatch(findings: &[Finding]) -> Decision {
         log_finding!(finding);
     }
     let message = match findings.len() {
-        1 => "[outbox_unroutable] cannot publish any row of an outbox: 1 schema mismatch".to_owned(),
-        count => format!("[outbox_unroutable] cannot publish any row of an outbox: {count} schema mismatches"),
+        1 => Problem::new(codes::OUTBOX_UNROUTABLE, "cannot publish any row of an outbox").cause("1 schema mismatch"),
+        count => Problem::new(codes::OUTBOX_UNROUTABLE, "cannot publish any row of an outbox")
+            .cause(format!("{count} schema mismatches")),
     };
     Decision::end_with(Exit::SourceRefused, message)
 }
@@ -400,21 +402,21 @@ fn schema_mismatch(findings: &[Finding]) -> Decision {
 fn checkpoint_failed(error: &checkpoint::Error) -> Decision {
     // As with a busy slot, the lock belongs to another instance or to the writer of our previous connection.
     if let checkpoint::Error::Own(error @ walpost_postgres::checkpoint::Error::Locked { .. }) = error {
-        return Decision::StandBy(chain(error));
+        return Decision::StandBy(error.problem());
     }
     match error.class() {
-        Some(class) => decide_by_class(class, &error.message(), error.exit()),
-        None if error.is_retried() => Decision::Retry(error.message()),
-        None => Decision::end_with(error.exit(), error.with_remedy()),
+        Some(class) => decide_by_class(class, error.problem(), error.exit()),
+        None if error.is_retried() => Decision::Retry(error.problem()),
+        None => Decision::end_with(error.exit(), error.problem()),
     }
 }
 
 /// Decides what to do after a failed Kafka transaction. The next session receives its rows again.
 fn transaction_failed(failure: Failure, sink_refusal: Exit) -> Decision {
     match failure.class {
-        DeliveryClass::Configuration => Decision::end_with(sink_refusal, failure.reason),
+        DeliveryClass::Configuration => Decision::end_with(sink_refusal, failure),
         DeliveryClass::Row | DeliveryClass::Route | DeliveryClass::Sink | DeliveryClass::Withdrawn => {
-            Decision::Retry(failure.reason)
+            Decision::Retry(failure.into())
         }
     }
 }
@@ -422,12 +424,12 @@ fn transaction_failed(failure: Failure, sink_refusal: Exit) -> Decision {
 /// Decides what to do when the DLQ cannot be read.
 fn dlq_failed(error: &dlq::Error, sink_refusal: Exit) -> Decision {
     if error.is_about_content() {
-        return Decision::end_with(Exit::CheckpointRefused, error.with_remedy());
+        return Decision::end_with(Exit::CheckpointRefused, error.problem());
     }
-    match (error.class(), error.remedy()) {
-        (Some(class), _) => decide_by_class(class, &error.message(), Exit::SourceRefused),
-        (None, None) => Decision::Retry(error.message()),
-        (None, Some(_)) => Decision::end_with(sink_refusal, error.with_remedy()),
+    match error.class() {
+        Some(class) => decide_by_class(class, error.problem(), Exit::SourceRefused),
+        None if error.needs_operator() => Decision::end_with(sink_refusal, error),
+        None => Decision::Retry(error.problem()),
     }
 }
 
@@ -436,28 +438,22 @@ fn stopped(unfinished: Unfinished) -> Decision {
     if unfinished.is_empty() {
         return Decision::End(Ok(Exit::Success));
     }
-    let message = format!(
-        "[stop_incomplete] stopped with {unfinished}; the next start resumes from the checkpoint and publishes later \
-         records again"
-    );
+    let message = Problem::new(codes::STOP_INCOMPLETE, format!("stopped with {unfinished}"))
+        .hint("the next start resumes from the checkpoint and publishes later records again");
     Decision::end_with(Exit::ForcedStop, message)
 }
 
 /// Decides what to do after a PostgreSQL or checkpoint store error. `refusal` is the exit code for an error that needs
 /// an operator.
-fn decide_by_class(class: Class, reason: &str, refusal: Exit) -> Decision {
+fn decide_by_class(class: Class, reason: Problem, refusal: Exit) -> Decision {
     match class {
-        Class::Transient | Class::ShuttingDown => Decision::Retry(reason.to_owned()),
-        Class::SlotBusy => Decision::StandBy(reason.to_owned()),
+        Class::Transient | Class::ShuttingDown => Decision::Retry(reason),
+        Class::SlotBusy => Decision::StandBy(reason),
         Class::Unforeseen => {
-            tracing::error!(code = "unexpected", reason, "unexpected error");
-            Decision::Retry(reason.to_owned())
+            tracing::error!(code = "unexpected", reason = logged::reason(&reason), "unexpected error");
+            Decision::Retry(reason)
         }
-        Class::NeedsOperator(remedy) => {
-            let message = events::with_remedy(reason, Some(remedy));
-            Decision::end_with(refusal, message)
-        }
-        Class::Undecodable => Decision::end_with(refusal, reason),
+        Class::NeedsOperator | Class::Undecodable => Decision::end_with(refusal, reason),
     }
 }
 
@@ -466,9 +462,10 @@ fn undeliverable(identity: Identity, failure: &Failure, relay: Relay<'_>) -> Com
     let row = format!("commit {}, insert {} of its transaction", identity.commit_lsn, identity.ordinal + 1);
     match failure.class {
         // The row is not at fault, so its position would only distract.
-        DeliveryClass::Configuration => CommandError::with_message(relay.sink_refusal, failure.reason.clone()),
+        DeliveryClass::Configuration => CommandError::new(relay.sink_refusal, failure),
         DeliveryClass::Row | DeliveryClass::Route | DeliveryClass::Sink | DeliveryClass::Withdrawn => {
-            CommandError::with_message(Exit::BadRow, format!("{row}: {failure}; {}", relay.skip_row_hint(identity)))
+            let problem = Problem::new(codes::ROW_UNPUBLISHABLE, row).because(failure);
+            CommandError::new(Exit::BadRow, problem.also(relay.skip_row_hint(identity)))
         }
     }
 }

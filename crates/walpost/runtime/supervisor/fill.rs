@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime};
+use walpost_core::problem::logged;
 use walpost_core::wal::recovery::{MAX_UNFINISHED_FILLS, Recovery};
 use walpost_core::wal::startup::StartState;
 
@@ -60,7 +60,6 @@ impl Supervisor {
             Ok(filled) => {
                 tracing::info!(code = "fill_finished", rows = filled.published, "the fill has finished");
                 for warning in filled.warnings {
-                    let warning = Problem::parse(codes::FILL_AUTOMATIC, &warning.to_string());
                     lasting::show(Finding::of(Severity::Warning, "source.on_slot_lost", warning), Lifetime::HOUR);
                 }
                 self.waits.reset_retries();
@@ -89,8 +88,11 @@ impl Supervisor {
         if state.start().is_some() || server.in_recovery {
             // Usually another instance has just filled. But a promotion may also have abandoned only the WAL that this
             // process remembers, and the stored checkpoint is then valid.
-            if matches!(refused, StartState::Promoted { .. }) && self.carryover.last_session.take().is_some() {
-                events::warning_text(&refused.message());
+            if matches!(refused, StartState::Promoted { .. })
+                && self.carryover.last_session.take().is_some()
+                && let Some(problem) = refused.problem()
+            {
+                events::warning(&problem.without_hint());
             }
             return Err(AttemptEnd::CheckpointMoved);
         }
@@ -98,7 +100,8 @@ impl Supervisor {
             Recovery::Fill => {}
             Recovery::None => return Err(AttemptEnd::Start(state.clone())),
             Recovery::GiveUp => {
-                let reason = format!("[fill_gave_up] {MAX_UNFINISHED_FILLS} fills in a row did not finish");
+                let reason =
+                    Problem::new(codes::FILL_GAVE_UP, format!("{MAX_UNFINISHED_FILLS} fills in a row did not finish"));
                 return Err(AttemptEnd::Unfillable(state.clone(), vec![reason]));
             }
         }
@@ -106,9 +109,9 @@ impl Supervisor {
         self.recorder.filling("reading the outbox tables");
         let request = Fill::default();
         let analysis = LossAnalysis::run(&settings, &diagnosis, &request, None).await?;
-        let mut reasons: Vec<String> = analysis.reasons(&request).iter().map(Hint::to_string).collect();
+        let mut reasons = analysis.reasons(&request);
         reasons.extend(diagnosis.slot_blocker());
-        reasons.extend(unfinished::missing_history(sql).await?.as_ref().map(Finding::to_string));
+        reasons.extend(unfinished::missing_history(sql).await?.map(Problem::from));
         if !reasons.is_empty() {
             return Err(AttemptEnd::Unfillable(state.clone(), reasons));
         }
@@ -121,7 +124,7 @@ impl Supervisor {
         tracing::warn!(
             code = "fill_automatic",
             state = refused.name(),
-            reason = refused.message(),
+            reason = refused.problem().map(|problem| logged::reason(problem.without_hint())),
             rows = analysis.rows(),
             "recreating the slot and publishing the gap from the outbox tables; consumers may see duplicates"
         );

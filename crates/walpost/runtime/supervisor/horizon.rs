@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::Problem;
 use walpost_core::wal::session::Session;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error;
@@ -78,7 +78,7 @@ impl<'a> HorizonKeeper<'a> {
                 if durable >= oldest.point.position {
                     // After an error, all ranges are extended.
                     let dormant = self.dormancy.leaves(self.sql, self.settings.name()).await.unwrap_or_default();
-                    upkeep.record(self.store(oldest, open_dead_letters, &dormant).await.map_err(|error| chain(&error)));
+                    upkeep.record(self.store(oldest, open_dead_letters, &dormant).await.map_err(Problem::from));
                     self.pending.clear();
                 }
                 continue;
@@ -96,7 +96,7 @@ impl<'a> HorizonKeeper<'a> {
                     busy_interval = interval_for(sample.tables());
                     self.pending.push(sample);
                 }
-                Err(error) => upkeep.record(Err(chain(&error))),
+                Err(error) => upkeep.record(Err(error.into())),
             }
         }
     }

@@ -4,13 +4,13 @@
 //! so the relay recovers without a restart. At startup the same failure is a configuration error and ends the process.
 //! A failing password command is always retried, because its secrets agent may start after the relay.
 
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::logged;
 use walpost_core::wal::session::Cause;
-use walpost_postgres::{Class, Error};
+use walpost_postgres::Error;
 
 use super::Supervisor;
 use super::decide::{AttemptEnd, Decision};
-use crate::telemetry::events;
+use crate::backends::{checkpoint, dlq};
 
 impl Supervisor {
     /// Returns the decision to retry if the attempt failed to log in and this relay has streamed or stood by before.
@@ -20,21 +20,23 @@ impl Supervisor {
         if !is_command && !self.milestones.has_streamed && !self.waits.has_reason() {
             return None;
         }
-        let (class, reason) = match ending {
+        let (is_login_failure, reason) = match ending {
             AttemptEnd::Postgres(error)
             | AttemptEnd::Session { cause: Cause::SourceLost, source_error: Some(error), .. } => {
-                (error.class(), chain(error))
+                (error.is_login_failure(), error.problem())
             }
-            AttemptEnd::Checkpoint(error) => (error.class()?, error.message()),
-            AttemptEnd::Dlq(error) => (error.class()?, error.message()),
+            AttemptEnd::Checkpoint(checkpoint::Error::Own(error)) => (error.is_login_failure(), error.problem()),
+            AttemptEnd::Dlq(dlq::Error::Table(error)) => (error.is_login_failure(), error.problem()),
             _ => return None,
         };
-        match class {
-            Class::NeedsOperator(remedy) if class.is_login_failure() => {
-                tracing::error!(code = "login_failed", reason, "cannot log in to PostgreSQL; retrying");
-                Some(Decision::Retry(events::with_remedy(&reason, Some(remedy))))
-            }
-            _ => None,
+        if !is_login_failure {
+            return None;
         }
+        tracing::error!(
+            code = "login_failed",
+            reason = logged::reason(&reason),
+            "cannot log in to PostgreSQL; retrying"
+        );
+        Some(Decision::Retry(reason))
     }
 }

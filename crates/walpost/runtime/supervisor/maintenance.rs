@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::codes;
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::table::TableName;
@@ -47,13 +47,13 @@ impl Maintenance {
             if let Err(fenced @ Error::Unreachable { .. }) = sql.reject_fenced(settings.connection()).await {
                 sql.give_up(fenced);
             }
-            catalog.record(self.add_partitions(sql, settings).await.map_err(|error| chain(&error)));
+            catalog.record(self.add_partitions(sql, settings).await.map_err(Problem::from));
             let has_dead_letters = status.durable().is_some_and(|(_, open)| open > 0);
             if !has_dead_letters {
                 self.renamed.clear();
                 comparison.record(Ok(()));
             } else {
-                comparison.record(self.check_dead_letters(sql, settings).await.map_err(|error| error.to_string()));
+                comparison.record(self.check_dead_letters(sql, settings).await.map_err(Problem::from));
             }
             status.show_findings("renamed tables", self.renamed.clone(), true);
             sleep(INTERVAL).await;
@@ -89,7 +89,7 @@ impl Maintenance {
             };
             let message =
                 "cannot create the upcoming partitions; retrying. Rows without one go to the default partition";
-            let finding = Finding::warning(codes::PARTITIONS_NOT_CREATED, subject, message, "").cause(chain(&error));
+            let finding = Finding::warning(codes::PARTITIONS_NOT_CREATED, subject, message, "").because(&error);
             log_finding!(&finding, %table);
             // A single lock timeout is normal.
             if !self.failing.insert(table.clone()) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::continuity::Entries;
-use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::router::Input;
 use walpost_postgres::admin::checks;
@@ -52,7 +52,7 @@ pub(super) async fn watch_for_unpublished(checker: Checker<'_>, bypasses: &mut B
             checker.check(None, &BTreeSet::new()).await.map(drop)
         };
         let result = round.await;
-        upkeep.record(result.as_ref().map(drop).map_err(|error| chain(error)));
+        upkeep.record(result.as_ref().map(drop).map_err(Problem::from));
         if let Some(finding) = problem {
             return finding;
         }
@@ -79,7 +79,7 @@ pub(super) async fn read(
     )?;
     let problem = bypasses
         .check(paths, &published, status)
-        .or_else(|| checks::unpublished_outbox(&published, &missing, &subject))
+        .or_else(|| checks::unpublished_outbox(&published, &missing, &subject, checks::SlotCondition::Usable))
         .or_else(|| patterns::uncovered(settings, &published));
     Ok(problem.map_or(Ok(published), Err))
 }

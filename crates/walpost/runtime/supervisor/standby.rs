@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
+use walpost_core::problem::Problem;
+use walpost_core::problem::logged;
 use walpost_postgres::admin::{inspect, sessions};
 use walpost_postgres::client::sql;
 
@@ -54,11 +56,11 @@ impl Standby {
 impl Supervisor {
     /// Standing by for another instance is normal. It is a warning if another program has the slot, because nothing is
     /// published then, or if the brokers have fenced this instance.
-    pub(super) async fn log_standing_by(&self, reason: &str, is_fenced: bool) {
+    pub(super) async fn log_standing_by(&self, reason: &Problem, is_fenced: bool) {
         if is_fenced || self.standby.has_foreign_holder().await {
-            tracing::warn!(code = "standing_by", reason, "standing by");
+            tracing::warn!(code = "standing_by", reason = logged::reason(reason), "standing by");
         } else {
-            tracing::info!(code = "standing_by", reason, "standing by");
+            tracing::info!(code = "standing_by", reason = logged::reason(reason), "standing by");
         }
     }
 
@@ -92,7 +94,7 @@ impl Supervisor {
         let dlq_store = self.standby.dlq.get_or_insert_with(open);
         tokio::select! {
             read = dlq_store.catch_up() => if let Err(error) = read {
-                tracing::debug!(reason = error.message(), "cannot read the DLQ on standby; will read it at takeover");
+                tracing::debug!(reason = %error, "cannot read the DLQ on standby; will read it at takeover");
             },
             () = self.stop.asked() => {}
         }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure, chain};
+use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure};
 use walpost_core::port::{Sink, TransactionalSink as _};
 use walpost_core::position::Checkpoint;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::logged;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::session::{self, Cause, End, Session, Start};
 use walpost_postgres::admin::synchronous::Conflict;
@@ -35,7 +36,7 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns whether the server refuses to go on, so that no other instance can get past this point either.
 fn is_refusal(error: &PostgresError) -> bool {
-    matches!(error.class(), Class::NeedsOperator(_) | Class::Undecodable)
+    matches!(error.class(), Class::NeedsOperator | Class::Undecodable)
 }
 
 /// A session that has ended.
@@ -143,7 +144,7 @@ impl Supervisor {
             }
             (AttemptEnd::Session { .. }, Some(OwnAction::Paused(conflict))) => {
                 // `drive` has logged it.
-                self.waits.set_reason(&conflict.to_string());
+                self.waits.set_reason(&conflict.problem());
                 self.pause_for(conflict)
             }
             (AttemptEnd::Session { unfinished, source_error, .. }, Some(OwnAction::LeaseEnded)) => {
@@ -208,7 +209,7 @@ impl Supervisor {
         let is_overtaking = !self.session_settings.dlq_policy.is_parking();
         let dlq_writer = dlq_store.map(|store| DlqWriter::of(store, is_overtaking));
         let describer = crate::runtime::driver::describer_for(&self.settings, sql.endpoint(), self.seed);
-        Workers { checkpointer, describer, dlq_writer: dlq_writer }
+        Workers { checkpointer, describer, dlq_writer }
     }
 
     /// Drives the session to its end.
@@ -223,10 +224,10 @@ impl Supervisor {
         let Checker { sql, status, .. } = checker;
         let mut watcher = sql.watcher();
         let session_ended = async {
-            let reason = chain(&*watcher.ended().await);
+            let reason = watcher.ended().await.problem();
             tracing::warn!(
                 code = "postgres_session_lost",
-                reason,
+                reason = logged::reason(reason),
                 "the SQL session ended; closing the stream so that it cannot delay a server shutdown"
             );
         };

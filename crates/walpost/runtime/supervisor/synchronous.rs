@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::problem::Problem;
 use walpost_postgres::Error;
 use walpost_postgres::admin::synchronous::{Conflict, Replication, Standbys, Walsender};
 use walpost_postgres::client::sql;
@@ -76,13 +77,13 @@ impl Supervisor {
     }
 }
 
-pub(super) fn log_pause(reason: &str) {
-    tracing::warn!(code = "synchronous_standby", reason = walpost_core::diagnostics::code::split(reason).1, "paused");
+pub(super) fn log_pause(reason: &Problem) {
+    tracing::warn!(code = "synchronous_standby", reason = reason.without_code(), "paused");
 }
 
 /// Logs the conflict and shows it in `/readyz` at once, because a blocked sink can delay the end of the session.
 pub(super) fn report(status: &SharedStatus, conflict: &Conflict) {
-    let reason = conflict.to_string();
+    let reason = conflict.problem();
     log_pause(&reason);
     status.lock().down_since = status.clock().now();
     status.enter(Phase::Reconnecting(reason));

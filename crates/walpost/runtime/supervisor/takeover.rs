@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use walpost_core::problem::logged;
+
 use super::Supervisor;
 use crate::backends::sink::SelectedSink;
 use crate::checks::{self, Context, User};
@@ -81,7 +83,7 @@ fn log_change(status: &SharedStatus, obstacles: &[Obstacle]) {
     for Obstacle { server, finding } in obstacles {
         if before.iter().all(|known| known.server != *server) {
             let server = server.label();
-            let reason = finding.to_string();
+            let reason = logged::reason(&**finding);
             tracing::error!(code = "takeover_check_failed", server, reason, "this standby could not take over");
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use walpost_core::problem::Problem;
 use walpost_core::util::backoff::Backoff;
 use walpost_core::wal::session;
 
@@ -14,7 +15,7 @@ pub(super) struct Waits {
     retries: Backoff,
     /// The delays between checks of a slot that another process holds.
     slot_checks: Backoff,
-    reason: Option<String>,
+    reason: Option<Problem>,
 }
 
 impl Waits {
@@ -49,15 +50,15 @@ impl Waits {
     }
 
     /// Records the reason for a wait, and returns whether it has changed, so that each reason is logged once.
-    pub(super) fn is_new_reason(&mut self, reason: &str) -> bool {
-        let is_new = self.reason.as_deref() != Some(reason);
+    pub(super) fn is_new_reason(&mut self, reason: &Problem) -> bool {
+        let is_new = self.reason.as_ref() != Some(reason);
         self.set_reason(reason);
         is_new
     }
 
     /// Records a reason that is already in the log.
-    pub(super) fn set_reason(&mut self, reason: &str) {
-        self.reason = Some(reason.to_owned());
+    pub(super) fn set_reason(&mut self, reason: &Problem) {
+        self.reason = Some(reason.clone());
     }
 
     pub(super) fn clear_reason(&mut self) {

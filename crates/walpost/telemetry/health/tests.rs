@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use walpost_core::delivery::ledger::Load;
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::session::{Counters, View};
@@ -13,6 +14,11 @@ use super::*;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::lag::behind;
 use crate::telemetry::status::SharedStatus;
+
+/// Returns a problem whose code does not matter.
+fn problem(what: &str) -> Problem {
+    Problem::new(codes::UNEXPECTED, what)
+}
 
 const LIMITS: Limits = Limits {
     stuck_after: STUCK_AFTER,
@@ -83,14 +89,14 @@ const CASES: &[Case] = &[
     ("starting", |s| (s.phase, s.link) = (Phase::Starting, None), true, "starting", &["starting"]),
     (
         "standing by",
-        |s| (s.phase, s.link) = (Phase::StandingBy("process 7 reads the slot".into()), None),
+        |s| (s.phase, s.link) = (Phase::StandingBy(problem("process 7 reads the slot")), None),
         true,
         "standing_by",
         &["process 7"],
     ),
     (
         "reconnecting",
-        |s| (s.phase, s.link, s.down_since) = (Phase::Reconnecting("connection refused".into()), None, at(93)),
+        |s| (s.phase, s.link, s.down_since) = (Phase::Reconnecting(problem("connection refused")), None, at(93)),
         true,
         "reconnecting",
         &["[reconnecting] … 7 s … connection refused"],
@@ -102,7 +108,7 @@ const CASES: &[Case] = &[
     ("the driver is stuck", |s| s.turned_at = at(80), false, "streaming", &["[process_stuck] … 20 s"]),
     (
         "no driver runs between sessions",
-        |s| (s.turned_at, s.phase, s.link) = (at(0), Phase::Reconnecting("refused".into()), None),
+        |s| (s.turned_at, s.phase, s.link) = (at(0), Phase::Reconnecting(problem("refused")), None),
         true,
         "reconnecting",
         &["refused"],
@@ -110,7 +116,7 @@ const CASES: &[Case] = &[
     (
         "a closed route",
         |s| {
-            stream(s).view.stall_reason = Some(Failure::new(Class::Route, "topic \"a\" is missing"));
+            stream(s).view.stall_reason = Some(Failure::new(Class::Route, problem("topic \"a\" is missing")));
             stream(s).held_since = Some(at(98));
         },
         true,
@@ -120,7 +126,7 @@ const CASES: &[Case] = &[
     (
         "held by dead letters",
         |s| {
-            stream(s).view.stall_reason = Some(Failure::new(Class::Row, "100 dead letters"));
+            stream(s).view.stall_reason = Some(Failure::new(Class::Row, problem("100 dead letters")));
             stream(s).held_since = Some(at(98));
         },
         true,
@@ -142,16 +148,16 @@ const CASES: &[Case] = &[
         |s| {
             add_pending(s);
             stream(s).acknowledged_at = at(88);
-            s.sink_outage = Some(("refused".into(), at(95)));
+            s.sink_outage = Some((problem("refused"), at(95)));
         },
         true,
         "streaming",
-        &["12 s", "5 s: refused"],
+        &["12 s", "5 s … refused"],
     ),
-    ("a recently unreachable sink", |s| s.sink_outage = Some(("refused".into(), at(91))), true, "streaming", &[]),
+    ("a recently unreachable sink", |s| s.sink_outage = Some((problem("refused"), at(91))), true, "streaming", &[]),
     (
         "an unreachable sink without pending records",
-        |s| s.sink_outage = Some(("refused".into(), at(90))),
+        |s| s.sink_outage = Some((problem("refused"), at(90))),
         true,
         "streaming",
         &["[sink_unreachable] … 10 s … refused"],
@@ -176,7 +182,7 @@ const CASES: &[Case] = &[
     ("a DLQ poll is in progress", |s| s.marks_unread = Some((None, at(95))), true, "streaming", &[]),
     (
         "a DLQ poll fails",
-        |s| s.marks_unread = Some((Some("there is no table".into()), at(89))),
+        |s| s.marks_unread = Some((Some(problem("there is no table").into()), at(89))),
         true,
         "streaming",
         &["[dlq_requests_unreadable] … 11 s … there is no table"],
@@ -267,7 +273,7 @@ fn lag_is_zero_when_idle_and_grows_when_stuck() {
     snapshot.link = None;
     snapshot.down_since = at(20);
     assert_eq!(behind_at(&snapshot), Some(80), "the time since the stream went down");
-    snapshot.phase = Phase::StandingBy(String::new());
+    snapshot.phase = Phase::StandingBy(problem(""));
     assert_eq!(behind_at(&snapshot), None);
 }
 

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::delivery::ledger::Load;
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::wal::session::{Counters, View};
@@ -18,6 +20,11 @@ use crate::telemetry::guard::Backlog;
 use crate::telemetry::reference;
 use crate::telemetry::status::PollSnapshot;
 use crate::telemetry::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot};
+
+/// Returns a problem whose code does not matter.
+fn problem(what: &str) -> Problem {
+    Problem::new(codes::UNEXPECTED, what)
+}
 
 fn at(seconds: u64) -> Moment {
     Moment::since_origin(Duration::from_secs(seconds))
@@ -47,7 +54,7 @@ fn full_snapshot() -> Snapshot {
         awaits_dlq: false,
         heard_at: at(99),
         is_stopping: false,
-        stall_reason: Some(Failure::new(Class::Route, "closed")),
+        stall_reason: Some(Failure::new(Class::Route, problem("closed"))),
     };
     snapshot.phase = Phase::Streaming;
     (snapshot.beat_at, snapshot.turned_at) = (at(100), at(100));
@@ -61,7 +68,7 @@ fn full_snapshot() -> Snapshot {
         undescribed_since: None,
         dlq_due_since: None,
     });
-    snapshot.sink_outage = Some(("refused".to_owned(), at(94)));
+    snapshot.sink_outage = Some((problem("refused"), at(94)));
     snapshot.marks_unread = Some((None, at(95)));
     snapshot.totals.delivered = 17;
     snapshot.totals.undelivered = BTreeMap::from([("route", 2)]);

@@ -1,7 +1,7 @@
 //! The constant text for each problem: its title, and the next step for a caller that may not see its message.
 
 use walpost_core::codes::{Advice, Code};
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 
 const SEE_STATUS: &str = "Run `walpost status`, which shows the cause and the next step.";

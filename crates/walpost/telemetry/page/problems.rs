@@ -1,7 +1,7 @@
 //! Collects what the relay knows to be wrong, and gives each problem a title.
 
 use walpost_core::codes::{self, Advice};
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::{Hint, Part};
@@ -44,9 +44,7 @@ pub(super) fn without_details(finding: &Finding) -> Finding {
     let own = advice::for_finding(finding);
     let hidden = Finding::new(finding.severity, finding.code, "", own.title, own.next_step);
     match advice::for_cause(finding) {
-        Some((code, cause)) => {
-            Finding { hint: cause.next_step.into(), ..hidden }.cause(format!("{code} {}", cause.title))
-        }
+        Some((code, cause)) => hidden.because(Problem::new(code, cause.title).hint(cause.next_step)),
         None => hidden,
     }
 }
@@ -87,7 +85,7 @@ fn with_title(finding: &Finding, lines: Vec<Line>, has_details: bool) -> PagePro
         },
         codes,
         title: advice.title.to_owned(),
-        message: has_details.then(|| shortened(&Problem::from(finding.clone()).without_code())),
+        message: has_details.then(|| shortened(&finding.without_code())),
         next_step: advice.next_step.to_owned(),
         runbook: format!("docs/runbook.md#{}", advice.anchor),
         lines,
@@ -113,7 +111,7 @@ mod tests {
     #[test]
     fn known_cause_selects_the_next_step_without_revealing_the_message() {
         let held = Finding::error(codes::ROWS_HELD, "private", "private", "private")
-            .cause("[topic_missing] no topic [private_name] exists");
+            .because(Problem::new(codes::TOPIC_MISSING, "no topic [private_name] exists"));
         let [problem] = &describe(&[without_details(&held), without_details(&held)], false)[..] else { panic!() };
         assert_eq!(problem.codes, ["rows_held", "topic_missing"]);
         assert!(problem.next_step.starts_with("Create the topic") && !format!("{problem:?}").contains("private"));
@@ -121,7 +119,8 @@ mod tests {
 
     #[test]
     fn deferred_events_are_titled_by_their_cause_and_need_no_replay() {
-        let deferred = Finding::error(codes::ROWS_DEFERRED, "", "a", "create it").cause("[topic_missing] b");
+        let deferred =
+            Finding::error(codes::ROWS_DEFERRED, "", "a", "create it").because(Problem::new(codes::TOPIC_MISSING, "b"));
         let problems = describe(std::slice::from_ref(&deferred), true);
         assert_eq!(problems[0].title, "A topic is missing");
         assert_eq!(problems[0].lines, Line::of_problem("problem", deferred));

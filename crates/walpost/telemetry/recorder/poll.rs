@@ -6,6 +6,7 @@ use std::time::Duration;
 use walpost_core::delivery::ledger::Load;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::poll::{Poller, Status};
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, View};
@@ -76,7 +77,7 @@ impl PollReport {
 
 impl Recorder {
     /// Updates the shared status. `failure` says why the database cannot be used.
-    pub(crate) fn polled(&mut self, poller: &Poller, report: &PollReport, failure: Option<String>, now: Moment) {
+    pub(crate) fn polled(&mut self, poller: &Poller, report: &PollReport, failure: Option<Problem>, now: Moment) {
         self.status.turn(now);
         let status = poller.status(now);
         self.totals.counters = Counters { failed: report.dead_rows, parked: report.parked_rows, ..Counters::default() };

@@ -12,6 +12,11 @@ use walpost_core::wal::session::{Settings, Start};
 use super::*;
 use crate::telemetry::clock::Clock;
 
+/// Returns a problem whose code does not matter.
+fn problem(what: &str) -> Problem {
+    Problem::new(codes::UNEXPECTED, what)
+}
+
 fn at(seconds: u64) -> Moment {
     Moment::since_origin(Duration::from_secs(seconds))
 }
@@ -61,7 +66,7 @@ fn progress_timer_restarts_on_data_or_paused_reading() {
 
 #[test]
 fn hold_and_describe_timers_run_only_while_active() {
-    let failure = Failure::new(Class::Route, "closed");
+    let failure = Failure::new(Class::Route, problem("closed"));
     let stuck = View { stall_reason: Some(failure), awaits_description: true, ..with_pending(1) };
     let views = [with_pending(1), stuck.clone(), stuck.clone(), with_pending(1), stuck].map(|view| (view, false));
     let snapshots = snapshots(views);
@@ -85,11 +90,11 @@ fn dlq_timer_restarts_on_each_completed_write() {
 fn unreachable_timer_survives_change_of_reason() {
     let status = SharedStatus::new(Clock::start());
     let mut recorder = Recorder::new(status);
-    recorder.sink_unreachable(Some("refused"));
+    recorder.sink_unreachable(Some(&problem("refused")));
     let (_, since) = recorder.sink_outage.clone().unwrap();
-    recorder.sink_unreachable(Some("refused"));
-    recorder.sink_unreachable(Some("no answer"));
-    assert_eq!(recorder.sink_outage, Some(("no answer".to_owned(), since)));
+    recorder.sink_unreachable(Some(&problem("refused")));
+    recorder.sink_unreachable(Some(&problem("no answer")));
+    assert_eq!(recorder.sink_outage, Some((problem("no answer"), since)));
     recorder.sink_unreachable(None);
     assert!(recorder.sink_outage.is_some(), "a probe does not end the outage of waiting events");
     recorder.end_sink_outage(true);
@@ -104,13 +109,13 @@ fn totals_survive_sessions_and_phase_is_updated() {
     let first = session(1000);
     recorder.streaming(&first);
     recorder.delivered();
-    recorder.undelivered(&Failure::new(Class::Sink, "away"));
+    recorder.undelivered(&Failure::new(Class::Sink, problem("away")));
     recorder.refused(&Refusal::Full);
     recorder.checkpoint_ordered();
     recorder.checkpoint_answered(false);
     recorder.ended(&first);
     assert_eq!((status.read().link.is_none(), status.read().phase.word()), (true, "reconnecting"));
-    recorder.reconnecting("source_lost", "cut");
+    recorder.reconnecting("source_lost", &problem("cut"));
     let second = session(3000);
     recorder.streaming(&second);
     let snapshot = status.read();

@@ -37,7 +37,8 @@ fn start_server(status: &SharedStatus) -> SocketAddr {
 /// Starts a server for a relay whose every name and message contains `orders`.
 fn start_failing_server(options: Options) -> SocketAddr {
     let status = SharedStatus::new(Clock::start());
-    status.lock().phase = Phase::Reconnecting("[login_failed] orders.internal rejects the password".to_owned());
+    status.lock().phase =
+        Phase::Reconnecting(Problem::new(codes::LOGIN_FAILED, "orders.internal rejects the password"));
     status.lock().dlq = Some(DlqSnapshot { open: 3, parked_keys: 1 });
     let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();

@@ -56,8 +56,8 @@ pub(super) fn certificate(options: &Options, body: &str) -> Option<SendError> {
     let is_refused = phrases.iter().any(|phrase| body.contains(phrase));
     let refused = is_refused.then(|| "it needs a client certificate that it trusts".to_owned());
     let cause = options.network.tls.expiry_error().or(refused)?;
-    let what = format!("{} answered 400: {cause}", options.url.origin());
-    Some(SendError::new(ErrorKind::Unreachable, what).hint("set or renew sink.webhook.certificate_file"))
+    let what = format!("{} answered 400", options.url.origin());
+    Some(SendError::new(ErrorKind::Unreachable, what).cause(cause).hint("set or renew sink.webhook.certificate_file"))
 }
 
 pub(super) fn error(options: &Options, error: &Error) -> SendError {
@@ -74,5 +74,5 @@ pub(super) fn error(options: &Options, error: &Error) -> SendError {
             (ErrorKind::Ambiguous, "see the receiver's log, and check that sink.webhook.http2 matches its protocol")
         }
     };
-    SendError::new(kind, format!("cannot post to {}: {}", options.url.origin(), chain(error))).hint(hint)
+    SendError::new(kind, format!("cannot post to {}", options.url.origin())).cause(chain(error)).hint(hint)
 }

@@ -4,6 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::options::OptionError;
 use walpost_http::header::HeaderValue;
 use walpost_http::oauth::{Endpoint, FETCH_LIMIT, KeyNames, Token, TokenError, from_command};
@@ -116,8 +118,10 @@ impl Login {
                 }))
             }
             _ => {
-                let reason =
-                    "[config_conflict] set either token_command, or token_url with client_id and client_secret";
+                let reason = Problem::new(
+                    codes::CONFIG_CONFLICT,
+                    "set either token_command, or token_url with client_id and client_secret",
+                );
                 return Err(OptionError::new("", reason));
             }
         };
@@ -142,8 +146,10 @@ impl Login {
         }
         let state = lock(&self.state);
         state.header().ok_or_else(|| match &state.error {
-            Some(error @ TokenError::Refused(_)) => SendError::new(ErrorKind::Denied, error.to_string()),
-            Some(error) => SendError::new(ErrorKind::Unreachable, error.to_string()),
+            Some(error) => {
+                let kind = if error.is_refused { ErrorKind::Denied } else { ErrorKind::Unreachable };
+                SendError::new(kind, error.summary()).cause(&error.cause).hint(&error.hint)
+            }
             None => SendError::new(ErrorKind::Temporary, "the token has expired"),
         })
     }

@@ -6,6 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hmac::{Hmac, KeyInit as _};
 use sha2::Sha256;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::util::options::OptionError;
 use walpost_http::Network;
 use walpost_http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
@@ -44,7 +46,9 @@ impl Options {
         values.check_tls(url.is_encrypted() || token_scheme == Some("https"))?;
         let headers = headers(values, &url)?;
         if login.is_some() && headers.contains_key(AUTHORIZATION) {
-            return Err(OptionError::new("", "[config_conflict] several keys set the header authorization; keep one"));
+            let reason =
+                Problem::new(codes::CONFIG_CONFLICT, "several keys set the header authorization").hint("keep one");
+            return Err(OptionError::new("", reason));
         }
         Ok(Self {
             signers: values.list("secret").unwrap_or_default().into_iter().map(signer).collect::<Result<_, _>>()?,
@@ -85,10 +89,10 @@ fn headers(values: &Values, url: &Url) -> Result<HeaderMap, OptionError> {
         let invalid =
             |_| OptionError::new(key.to_owned(), "the value has a line break or a control character; remove it");
         match headers.insert(&name, HeaderValue::from_str(value).map_err(invalid)?) {
-            Some(_) => Err(OptionError::new(
-                key.to_owned(),
-                format!("[config_conflict] another key also sets the header {name}"),
-            )),
+            Some(_) => {
+                let reason = Problem::new(codes::CONFIG_CONFLICT, format!("another key also sets the header {name}"));
+                Err(OptionError::new(key.to_owned(), reason))
+            }
             None => Ok(()),
         }
     };
@@ -111,6 +115,6 @@ fn headers(values: &Values, url: &Url) -> Result<HeaderMap, OptionError> {
 fn reject_statuses(values: &Values) -> Result<Vec<u16>, OptionError> {
     let Some(list) = values.list("reject_statuses") else { return Ok(REJECT_STATUSES.into()) };
     let statuses = list.iter().map(|text| text.parse().ok().filter(|status| (300..600).contains(status)));
-    let reason = "[config_out_of_range] list HTTP statuses from 300 to 599";
+    let reason = Problem::new(codes::CONFIG_OUT_OF_RANGE, "list HTTP statuses from 300 to 599");
     statuses.collect::<Option<_>>().ok_or_else(|| OptionError::new("reject_statuses", reason))
 }

@@ -89,6 +89,7 @@ fn invalid_option_is_named_and_not_quoted() {
         ("ca_file", "ca.pem", "does not use TLS"),
     ] {
         let error = options(&[(name, value)]).err().unwrap();
-        assert!(error.option == name && error.reason.contains(reason) && !error.reason.contains("hidden"), "{error}");
+        let text = error.reason.to_string();
+        assert!(error.option == name && text.contains(reason) && !text.contains("hidden"), "{error}");
     }
 }

@@ -396,7 +396,7 @@ fn accepts_only_known_classes_with_or_without_package() {
     for (class, expected) in cases {
         let error = Converter::new(&choice(class, &[]), Side::Value).unwrap_err();
         assert_eq!(error.option, "value.converter");
-        assert!(error.reason.contains(expected), "{}", error.reason);
+        assert!(error.reason.to_string().contains(expected), "{}", error.reason);
     }
 }
 
@@ -412,7 +412,7 @@ fn rejects_invalid_options_and_warns_about_unrelated_ones() {
     for (class, name, value, expected) in cases {
         let error = Converter::new(&choice(class, &[(name, value)]), Side::Key).unwrap_err();
         assert_eq!(error.option, format!("key.converter.{name}"));
-        assert!(error.reason.contains(expected), "{}", error.reason);
+        assert!(error.reason.to_string().contains(expected), "{}", error.reason);
     }
     let accepted = [
         ("StringConverter", "converter.encoding", "utf8"),

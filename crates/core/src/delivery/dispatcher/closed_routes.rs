@@ -1,10 +1,11 @@
-//! [Defers](deferral) the records of a closed route, without a bisection and without holding the other routes.
+//! [Defers](crate::dlq::deferral) the records of a closed route, without a bisection and without holding the other
+//! routes.
 //!
 //! A sink that isolates keys fails one record at no cost to the others, so the first row of each key is simply tried.
 //!
 //! Kafka's producer needs a reset after a failure. The dispatcher therefore remembers each closed topic, and defers its
 //! rows untried until a probe succeeds. The producer avoids the reset if its metadata shows that the topic is closed,
-//! and then reports the reason of a deferred row itself.
+//! and then reports the record as untried.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use super::Dispatcher;
 use super::retry::{Disposition, Flow};
 use crate::delivery::ledger::Item;
 use crate::diagnostics::failure::{Class, Failure};
-use crate::dlq::{Cause, DeadLetterId, deferral};
+use crate::dlq::deferral::Deferred;
+use crate::dlq::{Cause, DeadLetterId};
 use crate::port::Ticket;
 use crate::record::Record;
 use crate::router::own_headers::TYPE_HEADER;
@@ -29,7 +31,7 @@ const MAX_TOPICS: usize = 10_000;
 
 #[derive(Debug)]
 pub(super) struct ClosedTopic {
-    pub(super) reason: String,
+    pub(super) cause: Cause,
     /// No record of the topic is sent before this time.
     pub(super) paused_until: Moment,
     pause: Duration,
@@ -41,7 +43,6 @@ impl<P: Copy + Ord> Dispatcher<P> {
     pub(super) fn defer(&mut self, ticket: Ticket, failure: &Failure, now: Moment) -> bool {
         let Some(item @ Item { made: Ok(record), .. }) = self.ledger.item(ticket) else { return false };
         let replay = item.replay_id();
-        let deferred_by_sink = deferral::split(&failure.reason);
         let applies = match (failure.class, replay) {
             (Class::Route, None) => self.dlq.deferral.is_configured,
             (Class::Route, Some(_)) => self.dlq.deferral.is_active,
@@ -52,16 +53,15 @@ impl<P: Copy + Ord> Dispatcher<P> {
         if !applies {
             return false;
         }
-        let cause = deferred_by_sink.map_or(failure.reason.as_str(), |(_, cause)| cause);
-        let reason = deferral::reason(&record.topic, event_type(record), cause);
+        let cause = Cause::Deferred(Deferred::for_topic(&record.topic, event_type(record), failure.into()).into());
         if !self.isolates_keys {
-            self.close_topic(Arc::clone(&record.topic), reason.clone(), deferred_by_sink.is_none(), now);
+            self.close_topic(Arc::clone(&record.topic), cause.clone(), !failure.is_untried, now);
         }
         match replay {
-            Some(id) if self.dlq.may_defer(id) => self.return_replay(ticket, id, reason),
-            Some(id) => self.return_replay(ticket, id, cause.to_owned()),
+            Some(id) if self.dlq.may_defer(id) => self.return_replay(ticket, id, cause),
+            Some(id) => self.return_replay(ticket, id, Cause::Route(Arc::clone(&failure.problem))),
             None if self.isolates_keys => {
-                self.apply_disposition(ticket, Disposition::DeadLetter(Cause::Route(reason)), failure, now);
+                self.apply_disposition(ticket, Disposition::DeadLetter(cause), failure, now);
             }
             // The rows of the topic are deferred in WAL order, as each reaches the front of the queue.
             None => {}
@@ -69,7 +69,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         true
     }
 
-    fn close_topic(&mut self, topic: Arc<str>, reason: String, needs_reset: bool, now: Moment) {
+    fn close_topic(&mut self, topic: Arc<str>, cause: Cause, needs_reset: bool, now: Moment) {
         let mut pause = self.closed_topics.remove(&topic).map_or(Duration::ZERO, |closed| closed.pause);
         if !needs_reset {
             pause = Duration::ZERO;
@@ -82,7 +82,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         if self.closed_topics.len() >= MAX_TOPICS {
             self.closed_topics.pop_first();
         }
-        self.closed_topics.insert(topic, ClosedTopic { reason, paused_until: now.after(pause), pause });
+        self.closed_topics.insert(topic, ClosedTopic { cause, paused_until: now.after(pause), pause });
     }
 
     /// Returns the topic of an item, if it is known to be closed and the item may be deferred.
@@ -99,11 +99,11 @@ impl<P: Copy + Ord> Dispatcher<P> {
     }
 
     /// Ends a waiting replay, whose dead letter stays open.
-    pub(super) fn return_replay(&mut self, ticket: Ticket, id: DeadLetterId, reason: String) {
+    pub(super) fn return_replay(&mut self, ticket: Ticket, id: DeadLetterId, cause: Cause) {
         self.ledger.cancel_replay(ticket);
         // The failure of an earlier replay of its key may have cancelled it while it was in flight.
         if self.dlq.is_replaying(id) {
-            self.fail_replay(id, reason);
+            self.fail_replay(id, cause);
         }
         self.note_progress(ticket);
     }

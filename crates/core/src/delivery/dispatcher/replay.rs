@@ -1,11 +1,15 @@
 //! Queues the dead letters that an operator marked for replay or for dropping.
 
+use std::sync::Arc;
+
 use super::Dispatcher;
 use super::admission::max_span;
 use crate::codes;
 use crate::delivery::ledger::{Item, Origin};
 use crate::diagnostics::route_error::RouteError;
-use crate::dlq::{Cause, Conclusion, DeadLetter, Marked, Request, deferral};
+use crate::dlq::deferral::Deferred;
+use crate::dlq::{Cause, Conclusion, DeadLetter, Marked, Request};
+use crate::problem::Problem;
 use crate::record::Record;
 use crate::time::Moment;
 
@@ -35,7 +39,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         &mut self,
         relation: u32,
         mut route: impl FnMut(&DeadLetter) -> Result<Record, RouteError>,
-    ) -> Option<String> {
+    ) -> Option<Arc<Problem>> {
         let mut described = self.dlq.take_described(relation).into_iter();
         while let Some(marked) = described.next() {
             let Marked { id, letter: ref dead_letter, .. } = marked;
@@ -54,7 +58,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 Err(RouteError::Pending(pending)) => {
                     let waiting: Vec<_> = described.filter(|later| self.dlq.is_replaying(later.id)).collect();
                     self.dlq.unrouted.extend(std::iter::once(marked).chain(waiting));
-                    return Some(pending.reason);
+                    return Some(pending.problem);
                 }
                 // A filter ends the wait for a route that nobody needs. Also, the instance that deferred an unlisted
                 // table's row could not apply its filters.
@@ -62,11 +66,11 @@ impl<P: Copy + Ord> Dispatcher<P> {
                     self.dlq.queue_conclusion(id, Conclusion::Dropped);
                 }
                 Err(RouteError::Rejected(error))
-                    if codes::OUTBOX_NOT_CONFIGURED.is_code_of(&error.reason) && self.dlq.may_defer(id) =>
+                    if error.problem.code == codes::OUTBOX_NOT_CONFIGURED && self.dlq.may_defer(id) =>
                 {
-                    self.fail_replay(id, deferral::unlisted_reason(&dead_letter.table));
+                    self.fail_replay(id, Cause::Deferred(Deferred::unlisted(&dead_letter.table).into()));
                 }
-                Err(error) => self.fail_replay(id, error.into_rejection().reason),
+                Err(error) => self.fail_replay(id, Cause::Row(error.into_rejection().problem)),
             }
         }
         None

@@ -11,6 +11,8 @@
 //! In exactly-once mode, a failed delivery aborts the Kafka transaction and ends the session. The bisection then
 //! continues across sessions.
 
+use std::sync::Arc;
+
 use super::{Dispatcher, HeldRow, Part};
 use crate::delivery::breaker::Breaker;
 use crate::delivery::ledger::{Item, Origin};
@@ -114,7 +116,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             (_, Some(_)) if !self.is_transactional => {}
             (Origin::Log(_), Some(Disposition::DeadLetter(cause))) => self.bisection.reject_row(*identity, cause),
             (Origin::Replay(_), Some(Disposition::FailReplay(id))) => {
-                self.bisection.reject_replay(id, failure.reason.clone());
+                self.bisection.reject_replay(id, Arc::clone(&failure.problem));
             }
             // An unreachable sink or a withdrawn record says nothing about the row.
             _ if !is_suspect => {}
@@ -160,8 +162,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
     }
 
     /// Fails a replay, and cancels the later replays of its key so that they cannot overtake it.
-    pub(crate) fn fail_replay(&mut self, id: DeadLetterId, reason: String) {
-        for later in self.dlq.fail_replay(id, reason) {
+    pub(crate) fn fail_replay(&mut self, id: DeadLetterId, cause: Cause) {
+        for later in self.dlq.fail_replay(id, cause) {
             if let Some(ticket) = self.ledger.waiting_replay(later) {
                 self.ledger.cancel_replay(ticket);
             }
@@ -216,9 +218,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
         match (failure.class, &self.ledger.item(ticket)?.origin) {
             (Class::Row | Class::Route, Origin::Replay(id)) => Some(Disposition::FailReplay(*id)),
             (Class::Row, Origin::Log(_)) if policy.on_bad_row == OnBadRow::Stop => None,
-            (Class::Row, Origin::Log(_)) => Some(Disposition::DeadLetter(Cause::Row(failure.reason.clone()))),
+            (Class::Row, Origin::Log(_)) => Some(Disposition::DeadLetter(Cause::Row(Arc::clone(&failure.problem)))),
             (Class::Route, Origin::Log(_)) if policy.on_closed_route == OnClosedRoute::Hold => None,
-            (Class::Route, Origin::Log(_)) => Some(Disposition::DeadLetter(Cause::Route(failure.reason.clone()))),
+            (Class::Route, Origin::Log(_)) => Some(Disposition::DeadLetter(Cause::Route(Arc::clone(&failure.problem)))),
             (Class::Sink | Class::Withdrawn | Class::Configuration, _) => None,
         }
     }
@@ -231,7 +233,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         now: Moment,
     ) {
         match disposition {
-            Disposition::FailReplay(id) => self.return_replay(ticket, id, failure.reason.clone()),
+            Disposition::FailReplay(id) => self.return_replay(ticket, id, Cause::Row(Arc::clone(&failure.problem))),
             Disposition::DeadLetter(cause) => {
                 let Some(Item { identity, origin: Origin::Log(row), .. }) = self.ledger.item(ticket) else { return };
                 match self.dlq.limit_error(ticket, *identity, &cause, row) {

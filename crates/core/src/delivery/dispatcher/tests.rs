@@ -1,5 +1,7 @@
 //! Tests how the dispatcher reacts to each failure class in each retry state.
 
+use crate::codes;
+use crate::problem::Problem;
 use crate::protocol::lsn::Lsn;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +36,7 @@ fn dispatcher_with(count: u64, policy: Policy) -> Dispatcher<Lsn> {
 }
 
 fn failure(class: Class) -> Failure {
-    Failure::new(class, "it failed")
+    Failure::new(class, Problem::new(codes::UNEXPECTED, "it failed"))
 }
 
 /// Names the dispatcher's state after a failure.

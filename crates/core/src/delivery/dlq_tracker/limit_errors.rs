@@ -1,37 +1,38 @@
 //! The errors that explain why a full DLQ holds delivery.
 
+use crate::codes;
 use crate::diagnostics::failure::{Class, Failure};
-use crate::problem::hint::command;
+use crate::problem::Problem;
+use crate::problem::hint::Hint;
 
-pub(super) fn flood_limit_error(roots: u64, uncommitted_writes: u64, limit: u64, reason: &str) -> Failure {
-    Failure::new(
-        Class::Row,
-        format!(
-            "[dlq_flood_limit] delivery is held at a row that cannot be published: dead_letter.flood_limit is {limit} \
-             and the number of failed dead letters has reached {roots}; list them with {} and replay or drop them, or \
-             raise dead_letter.flood_limit{} (the row's error: {reason})",
-            command("dlq list"),
-            uncommitted_hint(uncommitted_writes)
-        ),
-    )
+pub(super) fn flood_limit_error(roots: u64, uncommitted_writes: u64, limit: u64, error: &Problem) -> Failure {
+    let what = format!(
+        "dead_letter.flood_limit is {limit} and the number of failed dead letters has reached {roots}, \
+                        so delivery is held at a row that cannot be published"
+    );
+    let hint = Hint::new("list them with ").walpost("dlq list").text(format!(
+        " and replay or drop them, or raise dead_letter.flood_limit{}",
+        uncommitted_hint(uncommitted_writes)
+    ));
+    Failure::new(Class::Row, Problem::new(codes::DLQ_FLOOD_LIMIT, what).because(error).hint(hint))
 }
 
 pub(super) fn parked_limit_error(bytes: u64, uncommitted_writes: u64, limit: u64) -> Failure {
     Failure::new(
         Class::Row,
-        format!(
-            "[dlq_parked_limit] delivery is held at a row that must go to the DLQ: dead_letter.parked_bytes is \
-             {limit} and parked or deferred rows already use {bytes} bytes; list them with {}, and open their topics, \
-             replay or drop the failed events before them, or raise dead_letter.parked_bytes{}",
-            command("dlq list"),
-            uncommitted_hint(uncommitted_writes)
-        ),
+        Problem::new(codes::DLQ_PARKED_LIMIT, "delivery is held at a row that must go to the DLQ")
+            .cause(format!("dead_letter.parked_bytes is {limit} and parked or deferred rows already use {bytes} bytes"))
+            .hint(Hint::new("list them with ").walpost("dlq list").text(format!(
+                ", and open their topics, replay or drop the failed events before them, or raise \
+                 dead_letter.parked_bytes{}",
+                uncommitted_hint(uncommitted_writes)
+            ))),
     )
 }
 
-pub(super) fn key_limit_error(keys: usize, reason: &str) -> Failure {
-    let message = format!("[dlq_parked_limit] delivery is held, because {keys} keys are already in the DLQ: {reason}");
-    Failure::new(Class::Row, message)
+pub(super) fn key_limit_error(keys: usize, deferred: Problem) -> Failure {
+    let what = format!("delivery is held, because {keys} keys are already in the DLQ");
+    Failure::new(Class::Row, Problem::new(codes::DLQ_PARKED_LIMIT, what).because(deferred))
 }
 
 /// Extends the hint when uncommitted dead letters count toward a limit. If one transaction exceeds the limit by itself,

@@ -7,13 +7,14 @@
 //! a poll returns.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use super::open_entries::Footprint;
 use super::same_key::OlderQueues;
 use super::{DlqTracker, InventoryState};
 use crate::codes;
 use crate::dlq::probes::MAX_PROBES;
-use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey, Request, deferral};
+use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey, Request};
 use crate::problem::Problem;
 use crate::problem::hint::Hint;
 use crate::table::TableName;
@@ -59,7 +60,7 @@ impl DlqTracker {
     /// In at-least-once mode, the first replay of a key is sent without the others, for two reasons. It is the record
     /// that failed before. Also, if the broker rejects a producer's very first record, it cannot detect the sequence
     /// gap and would accept the next one.
-    pub(crate) fn on_marked(&mut self, marked: Marked, failed: Option<&String>) {
+    pub(crate) fn on_marked(&mut self, marked: Marked, failed: Option<&Arc<Problem>>) {
         let Marked { id, request, letter: ref dead_letter, .. } = marked;
         let has_uncommitted_failure = self.uncommitted_conclusions.get(&id).is_some_and(|is_final| !is_final);
         if has_uncommitted_failure {
@@ -100,7 +101,7 @@ impl DlqTracker {
                 }
                 return self.queue_conclusion(id, Conclusion::Dropped);
             }
-            (Request::Replay | Request::ReplayChanged, Some(reason)) => Err(reason.clone()),
+            (Request::Replay | Request::ReplayChanged, Some(problem)) => Err(Problem::clone(problem)),
             (Request::Replay | Request::ReplayChanged, None) if older == OlderQueues::Waiting => {
                 Err(would_overtake(id))
             }
@@ -109,14 +110,14 @@ impl DlqTracker {
         match replay {
             // Route it with the current configuration, which may have been corrected.
             Ok(marked) => self.unrouted.push(marked),
-            Err(reason) => drop(self.fail_replay(id, reason)),
+            Err(problem) => drop(self.fail_replay(id, Cause::Row(problem.into()))),
         }
     }
 
     /// Concludes a replay as failed, and cancels the later replays of its key. Returns the cancelled IDs.
-    pub(crate) fn fail_replay(&mut self, id: DeadLetterId, reason: String) -> Vec<DeadLetterId> {
+    pub(crate) fn fail_replay(&mut self, id: DeadLetterId, cause: Cause) -> Vec<DeadLetterId> {
         let key = self.replays.get(&id).and_then(|footprint| footprint.key.clone());
-        self.queue_conclusion(id, Conclusion::Returned(reason));
+        self.queue_conclusion(id, Conclusion::Returned(cause));
         if key.is_none() || !self.is_parking() {
             return Vec::new();
         }
@@ -239,7 +240,7 @@ impl DlqTracker {
             self.uncommitted_conclusions.insert(id, is_final);
         }
         match conclusion {
-            Conclusion::Returned(reason) if deferral::is_deferred(&reason) => {
+            Conclusion::Returned(Cause::Deferred(_)) => {
                 return self.open.cancel_unparking(&footprint);
             }
             Conclusion::Returned(_) => {
@@ -262,10 +263,9 @@ impl DlqTracker {
 }
 
 /// Returns why a replay has failed while its key has older dead letters in another queue.
-fn would_overtake(DeadLetterId(id): DeadLetterId) -> String {
+fn would_overtake(DeadLetterId(id): DeadLetterId) -> Problem {
     let hint = Hint::new("once those are sent or dropped, run: ").walpost(format!("dlq replay --id {id}"));
     Problem::new(codes::DLQ_WOULD_OVERTAKE, "the event was not sent")
         .cause("earlier events of its key are in the DLQ under another route")
         .hint(hint)
-        .to_string()
 }

@@ -4,11 +4,13 @@
 //! another outbox with that key and topic holds the stream. A failed row does not do that, because it needs an operator.
 
 use super::DlqTracker;
+use crate::codes;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::WalRow;
 use crate::port::Ticket;
 use crate::position::{Identity, Place};
-use crate::problem::hint::command;
+use crate::problem::Problem;
+use crate::problem::hint::Hint;
 use crate::table::TableName;
 
 impl DlqTracker {
@@ -43,10 +45,10 @@ impl DlqTracker {
 }
 
 fn hold_error(own: &TableName, other: &TableName) -> Failure {
-    let reason = format!(
-        "[shared_key_deferred] the next event of {own} must follow deferred events of {other}, which have the same key and \
-         topic; to see what they wait for, run: {}",
-        command("status")
-    );
+    let reason = Problem::new(
+        codes::SHARED_KEY_DEFERRED,
+        format!("the next event of {own} must follow deferred events of {other}, which have the same key and topic"),
+    )
+    .hint(Hint::new("to see what they wait for, run: ").walpost("status"));
     Failure::new(Class::Route, reason)
 }

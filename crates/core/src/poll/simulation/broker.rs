@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use super::World;
 use super::table::{Defect, FLAKY_TOPIC};
+use crate::codes;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::port::{Delivery, Refusal, Ticket};
+use crate::problem::Problem;
 use crate::record::Record;
 
 #[derive(Debug, Default)]
@@ -54,9 +56,9 @@ impl Client {
     pub(super) fn publish(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
         assert!(self.queue.iter().all(|(other, _)| *other != ticket), "{ticket:?} is already in flight");
         if self.is_shut {
-            Err(Failure::new(Class::Withdrawn, "shut").into())
+            Err(Failure::new(Class::Withdrawn, Problem::new(codes::UNEXPECTED, "shut")).into())
         } else if Defect::RefusedByClient.is_in(record) {
-            Err(Failure::new(Class::Row, "too large").into())
+            Err(Failure::new(Class::Row, Problem::new(codes::UNEXPECTED, "too large")).into())
         } else if self.queue.len() >= 60 {
             Err(Refusal::Full)
         } else {
@@ -90,7 +92,8 @@ impl Client {
                 self.send_singly(batch, is_same, world);
                 return std::mem::take(&mut self.reports);
             }
-            let outcome = Self::send(&batch, world).map_err(|class| Failure::new(class, "failed"));
+            let outcome = Self::send(&batch, world)
+                .map_err(|class| Failure::new(class, Problem::new(codes::UNEXPECTED, "failed")));
             self.is_shut = outcome.is_err();
             self.reports.extend(batch.iter().map(|(ticket, _)| Delivery { ticket: *ticket, outcome: outcome.clone() }));
         }
@@ -107,7 +110,8 @@ impl Client {
     ) {
         let mut rest = batch.into_iter();
         while let Some((ticket, record)) = rest.next() {
-            let outcome = Self::send(&[(ticket, record)], world).map_err(|class| Failure::new(class, "failed"));
+            let outcome = Self::send(&[(ticket, record)], world)
+                .map_err(|class| Failure::new(class, Problem::new(codes::UNEXPECTED, "failed")));
             if outcome.is_err() {
                 self.reports.extend(rest.chain(self.queue.extract_if(.., is_same)).map(|(later, _)| withdrawn(later)));
                 self.reports.push(Delivery { ticket, outcome });
@@ -137,7 +141,7 @@ impl Client {
     pub(super) fn reset(&mut self, world: &mut World) -> Result<(), Failure> {
         if world.fault(10) {
             self.is_shut = true;
-            return Err(Failure::new(Class::Sink, "cannot reset"));
+            return Err(Failure::new(Class::Sink, Problem::new(codes::UNEXPECTED, "cannot reset")));
         }
         self.reports.extend(self.queue.drain(..).map(|(ticket, _)| withdrawn(ticket)));
         self.is_shut = false;
@@ -146,5 +150,5 @@ impl Client {
 }
 
 fn withdrawn(ticket: Ticket) -> Delivery {
-    Delivery { ticket, outcome: Err(Failure::new(Class::Withdrawn, "withdrawn")) }
+    Delivery { ticket, outcome: Err(Failure::new(Class::Withdrawn, Problem::new(codes::UNEXPECTED, "withdrawn"))) }
 }

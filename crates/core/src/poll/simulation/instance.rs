@@ -7,7 +7,9 @@ use super::super::{Grant, Outcomes, Poller, Request, Rows};
 use super::World;
 use super::broker::Client;
 use super::table::FLAKY_TOPIC;
+use crate::codes;
 use crate::port::Delivery;
+use crate::problem::Problem;
 use crate::time::Moment;
 
 /// The result of a request, which is `None` if it failed.
@@ -174,7 +176,8 @@ impl Instance {
         if world.broker.is_flaky_topic_closed {
             world.note("closed topic");
             self.has_closed_topic = true;
-            self.poller.close_topic(FLAKY_TOPIC.into(), "closed".to_owned(), world.random.one_in(2), world.now);
+            let closed = Problem::new(codes::TOPIC_MISSING, "closed");
+            self.poller.close_topic(FLAKY_TOPIC.into(), closed, world.random.one_in(2), world.now);
         } else if self.has_closed_topic {
             self.has_closed_topic = false;
             self.poller.open_topic(FLAKY_TOPIC);
@@ -234,8 +237,8 @@ fn write(outcomes: &Outcomes, world: &mut World) -> bool {
     for failed in &outcomes.failed {
         let only_waits = world.settings.isolates_keys && failed.retry_after.is_some();
         let has_cause = only_waits || world.table.row(failed.id).may_fail;
-        assert!(has_cause, "row {} failed without a cause: {}", failed.id, failed.reason);
-        if failed.reason.contains("dead_letter.flood_limit") {
+        assert!(has_cause, "row {} failed without a cause: {}", failed.id, failed.problem);
+        if failed.problem.to_string().contains("dead_letter.flood_limit") {
             world.note("flood limit");
         }
         world.note(if failed.retry_after.is_some() { "retried row" } else { "dead row" });

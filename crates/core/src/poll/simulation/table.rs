@@ -6,9 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::super::{BUCKETS, Grant, Outcomes, Read, Row, Rows, Settings};
+use crate::codes;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::OnBadRow;
 use crate::position::{Identity, NO_TIMELINE};
+use crate::problem::Problem;
 use crate::protocol::lsn::Lsn;
 use crate::record::Record;
 use crate::time::Moment;
@@ -75,7 +77,7 @@ impl TableRow {
 
     fn record(&self, id: i64) -> Result<Record, RowError> {
         if self.defect == Some(Defect::Unroutable) {
-            return Err(RowError::new("unroutable"));
+            return Err(RowError::new(Problem::new(codes::ROW_UNPUBLISHABLE, "unroutable")));
         }
         Ok(Record {
             identity: Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: id.cast_unsigned() },

@@ -80,7 +80,7 @@ fn relation<'a>(cursor: &mut Cursor<'a>) -> Result<Relation<'a>, ParseError> {
     })
 }
 
-fn columns<'a>(cursor: &mut Cursor<'a>) -> Result<SmallVec<[Column<'a>; 16]>, ParseError> {
+fn columns<'a>(cursor: &mut Cursor<'a>) -> Result<SmallVec<Column<'a>, 16>, ParseError> {
     let count = cursor.count16("number of columns", MIN_COLUMN_SIZE)?;
     let mut columns = SmallVec::with_capacity(count);
     for _ in 0..count {

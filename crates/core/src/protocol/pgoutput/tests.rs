@@ -47,7 +47,7 @@ fn old_tuples() -> impl Strategy<Value = OldTuple<'static>> {
     prop_oneof![tuples().prop_map(OldTuple::Key), tuples().prop_map(OldTuple::Row)]
 }
 
-fn columns() -> impl Strategy<Value = SmallVec<[Column<'static>; 16]>> {
+fn columns() -> impl Strategy<Value = SmallVec<Column<'static>, 16>> {
     let column = (any::<u8>(), names(), any::<u32>(), any::<i32>())
         .prop_map(|(flags, name, type_id, type_modifier)| Column { flags, name, type_id, type_modifier });
     vec(column, 0..20).prop_map(SmallVec::from_vec)
@@ -276,7 +276,7 @@ fn formats_error_messages() {
 #[test]
 fn row_of_sixteen_columns_needs_no_allocation() {
     for (columns, allocates) in [(16, false), (17, true)] {
-        let cells = SmallVec::from_elem(Cell::Null, columns);
+        let cells = std::iter::repeat_n(Cell::Null, columns).collect();
         let bytes = encoded(&Message::Insert(Insert { relation: 1, new: Tuple { cells } }));
         let Ok(Message::Insert(insert)) = Message::parse(&bytes) else { panic!("not the insert that was encoded") };
         assert_eq!((insert.new.cells.len(), insert.new.cells.spilled()), (columns, allocates));
@@ -289,7 +289,7 @@ fn encoding_truncates_data_beyond_protocol_limits() {
     let cut = Message::Type(Type { id: 1, namespace: "pub", name: "mood" });
     assert_eq!(reparsed(&named), Ok(cut));
 
-    let cells = SmallVec::from_elem(Cell::Null, 40_000);
+    let cells = std::iter::repeat_n(Cell::Null, 40_000).collect();
     let bytes = encoded(&Message::Insert(Insert { relation: 1, new: Tuple { cells } }));
     let Ok(Message::Insert(insert)) = Message::parse(&bytes) else { panic!("not an insert") };
     assert_eq!(insert.new.cells.len(), 32_767);

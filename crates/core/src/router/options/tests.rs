@@ -217,6 +217,6 @@ fn rejects_invalid_replacement_at_startup() {
         let options = parsed(&[("route.topic.replacement", replacement)]).options;
         let errors = Router::new(options).unwrap_err();
         assert_eq!(errors[0].option, "route.topic.replacement");
-        assert!(errors[0].reason.contains(part), "{}", errors[0].reason);
+        assert!(errors[0].reason.to_string().contains(part), "{}", errors[0].reason);
     }
 }

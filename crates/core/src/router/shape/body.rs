@@ -10,6 +10,7 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::cell::{ShapedCell, Value};
+use crate::codes;
 use crate::diagnostics::row_error::RowError;
 use crate::router::body::is_blank;
 use crate::router::event::Event;
@@ -119,7 +120,7 @@ impl ShapedBody {
             }
         }
         let no_object =
-            || self.payload.column.error("[payload_not_json] is not a JSON object, which merge_payload needs");
+            || self.payload.column.error(codes::PAYLOAD_NOT_JSON, "is not a JSON object, which merge_payload needs");
         let Some(Value::Json(payload)) = self.payload.read(event)? else { return Err(no_object()) };
         let mut parser = serde_json::Deserializer::from_slice(&payload);
         parser.deserialize_map(CopyMembers { replaced: &replaced, out }).map_err(|_| no_object())?;
@@ -155,7 +156,7 @@ fn close(bracket: u8, out: &mut Vec<u8>) {
 }
 
 fn write_string(cell: &ShapedCell, text: &[u8], out: &mut Vec<u8>) -> Result<(), RowError> {
-    let invalid = || cell.column.error("[value_unreadable] is not valid UTF-8, so it cannot be a JSON string");
+    let invalid = || cell.column.error(codes::VALUE_UNREADABLE, "is not valid UTF-8, so it cannot be a JSON string");
     let text = std::str::from_utf8(text).map_err(|_| invalid())?;
     serde_json::to_writer(out, text).map_err(|_| invalid())
 }

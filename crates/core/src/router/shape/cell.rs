@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use super::TimeFormat;
+use crate::codes;
 use crate::connect::postgres_text::{Kind, PointInTime, oid, parse_bytea, parse_timestamp, parse_timestamptz};
 use crate::diagnostics::row_error::RowError;
 use crate::router::column::Column;
@@ -93,7 +94,9 @@ impl ShapedCell {
         };
         // The parser's message is dropped, because it may quote the payload.
         if !self.is_text && serde_json::from_slice::<&RawValue>(&payload).is_err() {
-            return Err(self.column.error("[payload_not_json] is not valid JSON, so it cannot be a part of the body"));
+            return Err(self
+                .column
+                .error(codes::PAYLOAD_NOT_JSON, "is not valid JSON, so it cannot be a part of the body"));
         }
         Ok(payload)
     }
@@ -101,7 +104,7 @@ impl ShapedCell {
     fn field<'a>(&self, field: &JsonField, document: &'a [u8]) -> Result<Option<Value<'a>>, RowError> {
         let invalid = || {
             let name = &field.name;
-            self.column.error(&format!("[json_field_invalid] is not valid JSON, so it has no field \"{name}\""))
+            self.column.error(codes::JSON_FIELD_INVALID, &format!("is not valid JSON, so it has no field \"{name}\""))
         };
         let json = field.read_json(document).map_err(|_| invalid())?;
         let Some(json) = json.filter(|json| json != "null") else { return Ok(None) };
@@ -127,8 +130,8 @@ impl ShapedCell {
             (Some(PointInTime::UnixMicros(micros)), _) => format.formatter.format(micros),
             _ => None,
         };
-        let problem = "[value_unreadable] is infinite or later than 9999-12-30, so time_format cannot write it";
-        let text = text.ok_or_else(|| self.column.error(problem))?;
+        let problem = "is infinite or later than 9999-12-30, so time_format cannot write it";
+        let text = text.ok_or_else(|| self.column.error(codes::VALUE_UNREADABLE, problem))?;
         Ok(Some(Value::Text(text.into_bytes().into())))
     }
 }

@@ -147,7 +147,7 @@ fn column_default_replaces_null_like_debezium() {
     );
     let route = described(&[("aggregatetype", TEXT, "'Order'::text")]);
     let error = route_with(&router(&[]), &route, &order_with(&[("aggregatetype", TEXT, None)])).unwrap_err();
-    assert!(error.reason.contains("NULL"), "{error}");
+    assert!(error.to_string().contains("NULL"), "{error}");
 }
 
 #[test]

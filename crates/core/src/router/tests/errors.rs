@@ -23,7 +23,7 @@ fn missing_column_error_names_option_and_existing_columns() {
         }
         let row = order_with(&[]);
         let binding = router(&[(option, value)]).bind(&relation(&row), &Description::default());
-        let errors: Vec<&str> = binding.errors().map(|error| error.reason.as_str()).collect();
+        let errors: Vec<String> = binding.errors().map(ToString::to_string).collect();
         assert_eq!(errors, [reason]);
     }
 }
@@ -55,7 +55,7 @@ fn converter_mismatch_error_suggests_a_fix() {
     {
         let router = router_with_connector(&[], &[(converter, "ByteArrayConverter")]);
         let binding = router.bind(&relation(&row), &Description::default());
-        let errors: Vec<&str> = binding.errors().map(|error| error.reason.as_str()).collect();
+        let errors: Vec<String> = binding.errors().map(ToString::to_string).collect();
         assert_eq!(errors.len(), 1, "{errors:?}");
         for part in [option, "ByteArrayConverter only accepts bytes", "choose StringConverter"] {
             assert!(errors[0].contains(part), "{part}: {errors:?}");
@@ -85,7 +85,7 @@ fn reports_first_error_in_debezium_order() {
     for missing in 0..order.len() {
         let mut row = order_with(&[("at", INT8, None)]);
         row.retain(|field| !order[missing..].contains(&field.0));
-        let reason = route(&[("table.field.event.timestamp", "at")], &row).unwrap_err().reason;
+        let reason = route(&[("table.field.event.timestamp", "at")], &row).unwrap_err().to_string();
         assert!(reason.starts_with(&format!("[column_missing] column \"{}\"", order[missing])), "{reason}");
     }
 }
@@ -104,7 +104,9 @@ fn unchanged_or_binary_cell_error_names_the_column() {
                 router.route(&mut router.bind(&relation(&row), &Description::default()), &event(&cells, &frame));
             match (*name, result) {
                 ("type", result) => assert!(result.is_ok(), "unused columns are not checked"),
-                (name, result) => assert!(result.unwrap_err().into_rejection().reason.contains(&format!("\"{name}\""))),
+                (name, result) => {
+                    assert!(result.unwrap_err().into_rejection().to_string().contains(&format!("\"{name}\"")))
+                }
             }
         }
     }
@@ -118,7 +120,7 @@ fn wrong_column_count_fails_the_row() {
     let mut binding = router.bind(&relation(&row), &Description::default());
     for width in [0, 4, 6] {
         let cells = vec![Cell::Text(&frame); width];
-        let reason = router.route(&mut binding, &event(&cells, &frame)).unwrap_err().into_rejection().reason;
+        let reason = router.route(&mut binding, &event(&cells, &frame)).unwrap_err().into_rejection().to_string();
         assert!(reason.contains(&format!("{width} values")) && reason.contains("5 columns"), "{reason}");
     }
 }
@@ -133,8 +135,11 @@ fn invalid_utf8_is_accepted_except_as_route() {
     let record = router.route(&mut binding, &event(&[bad, good, bad, bad, bad], &frame)).unwrap();
     assert_eq!(record.value.as_deref(), Some(&[0xFF][..]));
     assert_eq!(record.key.as_deref(), Some(&[0xFF][..]));
-    let reason =
-        router.route(&mut binding, &event(&[good, bad, good, good, good], &frame)).unwrap_err().into_rejection().reason;
+    let reason = router
+        .route(&mut binding, &event(&[good, bad, good, good, good], &frame))
+        .unwrap_err()
+        .into_rejection()
+        .to_string();
     assert!(reason.contains("\"aggregatetype\"") && reason.contains("UTF-8"));
 }
 
@@ -143,7 +148,7 @@ fn empty_namespace_is_reported_as_pg_catalog() {
     let row = [("x", TEXT, None)];
     let unnamed = Relation { namespace: "", ..relation(&row) };
     let binding = router(&[]).bind(&unnamed, &Description::default());
-    assert!(binding.errors().all(|error| error.reason.contains("pg_catalog.\"Outbox\"")));
+    assert!(binding.errors().all(|error| error.to_string().contains("pg_catalog.\"Outbox\"")));
     assert_eq!(binding.errors().count(), 4);
 }
 

@@ -40,10 +40,10 @@ fn members_cannot_replace_a_configured_header() {
 #[test]
 fn headers_that_are_not_an_object_fail_without_showing_the_value() {
     for text in ["7", "[\"secret\"]", "\"secret\"", "secret", r#"{"secret\u0000": 1}"#] {
-        let reason = with_headers(JSON, Some(text)).unwrap_err().reason;
+        let reason = with_headers(JSON, Some(text)).unwrap_err().to_string();
         assert!(reason.starts_with("[headers_invalid]") && !reason.contains("secret"), "{reason}");
     }
-    assert!(with_headers(INT4, Some("1")).unwrap_err().reason.starts_with("[column_type_unusable]"));
+    assert!(with_headers(INT4, Some("1")).unwrap_err().to_string().starts_with("[column_type_unusable]"));
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn fixed_topic_needs_no_route_column() {
     assert_eq!(&*route(&fixed, &row).unwrap().topic, "orders");
     assert!(!router(&fixed).required_columns().contains(&"aggregatetype"));
     assert_eq!(&*route(&[("route.topic.replacement", "${schema}.all")], &row).unwrap().topic, "shop.all");
-    assert!(route(&[], &row).unwrap_err().reason.starts_with("[column_missing]"));
+    assert!(route(&[], &row).unwrap_err().to_string().starts_with("[column_missing]"));
 }
 
 #[test]

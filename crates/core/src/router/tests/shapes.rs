@@ -41,7 +41,8 @@ fn shaped(shape: Shape) -> Router {
 
 fn body(pairs: Pairs<'_>, merges_payload: bool, changes: &[Field<'_>]) -> Result<Option<String>, String> {
     let router = shaped(Shape { body: Some(members(pairs)), merges_payload, ..Shape::default() });
-    let record = route_with(&router, &Description::default(), &order_with(changes)).map_err(|error| error.reason)?;
+    let record =
+        route_with(&router, &Description::default(), &order_with(changes)).map_err(|error| error.to_string())?;
     Ok(record.value.map(|value| String::from_utf8(value.to_vec()).unwrap()))
 }
 
@@ -115,7 +116,7 @@ fn mapped(topic: &str, route_mapping: RouteMapping) -> Router {
 
 fn topic_of(router: &Router, route: &str) -> Result<String, String> {
     let routed = route_with(router, &Description::default(), &order_with(&[("aggregatetype", TEXT, Some(route))]));
-    routed.map(|record| record.topic.to_string()).map_err(|error| error.reason)
+    routed.map(|record| record.topic.to_string()).map_err(|error| error.to_string())
 }
 
 #[test]

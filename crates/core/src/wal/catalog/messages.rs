@@ -9,11 +9,13 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::codes;
 use crate::connect::postgres_text::oid;
 use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{RowLayout, WalRow};
 use crate::position::Identity;
+use crate::problem::Problem;
 use crate::protocol::pgoutput::{Cell, Column, Insert, Message, Relation, Tuple};
 use crate::record::Record;
 use crate::router::event::Event;
@@ -85,7 +87,10 @@ impl MessageRouter {
 
     fn cells<'a>(&self, outbox: &Outbox, members: Option<&'a [Member<'_>]>) -> Result<Vec<Cell<'a>>, RowError> {
         let error = |problem: String| {
-            RowError::new(format!("[message_invalid] a message with the prefix {:?} {problem}", outbox.table.table))
+            RowError::new(Problem::new(
+                codes::MESSAGE_INVALID,
+                format!("a message with the prefix {:?} {problem}", outbox.table.table),
+            ))
         };
         let members =
             members.ok_or_else(|| error(format!("is not a JSON object with at most {MAX_MEMBERS} members")))?;

@@ -237,10 +237,14 @@ fn reroute_falls_back_to_the_stored_record() {
             .reroute(&dead_letter(None), &current)
             .unwrap_err()
             .into_rejection()
-            .reason
+            .to_string()
             .contains("no longer a configured outbox")
     );
     assert!(
-        now.reroute(&damaged(None), &current).unwrap_err().into_rejection().reason.contains("cannot parse the row")
+        now.reroute(&damaged(None), &current)
+            .unwrap_err()
+            .into_rejection()
+            .to_string()
+            .contains("cannot parse the row")
     );
 }

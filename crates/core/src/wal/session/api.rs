@@ -85,9 +85,9 @@ impl Default for Settings {
 
 /// An operation for the driver to perform.
 ///
-/// The driver must perform the DLQ actions (`DeadLetter`, `Conclude` and `TakeInventory`) in order. If one fails, it must
-/// discard the ones still queued and call [`Session::dlq_failed`]. In exactly-once mode, `DeadLetter` and `Conclude` go
-/// to the sink, and the driver reports a refusal to [`Session::dlq_write_refused`].
+/// The driver must perform the DLQ actions (`DeadLetter`, `Conclude` and `TakeInventory`) in order. If one fails, it
+/// must discard the ones still queued and call [`Session::dlq_failed`]. In exactly-once mode, `DeadLetter` and
+/// `Conclude` go to the sink, and the driver reports a refusal to [`Session::dlq_write_refused`].
 #[derive(Debug)]
 pub enum Action<'a> {
     /// Log the notice.

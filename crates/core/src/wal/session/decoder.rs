@@ -15,10 +15,10 @@ use crate::delivery::ledger::{Item, Ledger, Origin};
 use crate::diagnostics::failure::{Class, Failure};
 use crate::diagnostics::route_error::{PendingSchema, RouteError};
 use crate::diagnostics::row_error::RowError;
-use crate::dlq::{DeadLetter, OnBadRow, WalRow, deferral};
+use crate::dlq::{DeadLetter, OnBadRow, WalRow};
 use crate::position::{Identity, SettledRows, Timeline};
 use crate::problem::Problem;
-use crate::problem::hint::command;
+use crate::problem::hint::Hint;
 use crate::protocol::frame::{Keepalive, XLogData};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Begin, Commit, Insert, LogicalMessage, Message};
@@ -398,11 +398,11 @@ impl Decoder {
             };
             if !self.defers_unlisted {
                 let hold = self.unlisted_hold.insert(unlisted_hold(&head.table));
-                self.notices.push_back(Notice::Held(hold.reason.clone()));
+                self.notices.push_back(Notice::Held(Arc::clone(&hold.problem)));
                 return Ok(None);
             }
             self.counters.events += 1;
-            let made = Err(RowError::new(deferral::unlisted_reason(&head.table)));
+            let made = Err(RowError { problem: unlisted_hold(&head.table).problem });
             let row = WalRow { head, commit_time: open.commit_time, insert: frame.data.clone() };
             return Ok(Some(Item { identity, made, origin: Origin::Log(row) }));
         };
@@ -517,7 +517,7 @@ impl Decoder {
         let failure = Problem::new(codes::MESSAGE_NOT_TRANSACTIONAL, "the message is not transactional")
             .cause("its transaction may have rolled back")
             .hint("pass true as the first argument of pg_logical_emit_message, and replay it only if it has committed");
-        let error = RowError::new(failure.to_string());
+        let error = RowError::new(failure);
         self.count_event(identity, Some(&error), &row)?;
         self.standalone_end = Some(message.lsn);
         Ok(Some(Item { identity, made: Err(error), origin: Origin::Log(row) }))
@@ -525,7 +525,7 @@ impl Decoder {
 
     #[cold]
     fn wait_for_schema(&mut self, pending: &PendingSchema, frame: &XLogData) -> Option<Item> {
-        self.schema_wait = Some(SchemaWait::new(frame.clone(), &pending.reason));
+        self.schema_wait = Some(SchemaWait::new(frame.clone(), Arc::clone(&pending.problem)));
         None
     }
 
@@ -548,11 +548,11 @@ impl Decoder {
     /// Counts an event. Fails if it has a routing error and the policy is to stop.
     #[inline]
     fn count_event(&mut self, identity: Identity, error: Option<&RowError>, row: &WalRow) -> Result<(), SessionError> {
-        if let Some(fault) = error {
+        if let Some(error) = error {
             if self.on_bad_row == OnBadRow::Stop {
                 let table = row.head.table.clone();
                 let event_id = self.catalog.row_fields().event_id(row);
-                return Err(SessionError::Row { table, identity, event_id, fault: fault.clone() });
+                return Err(SessionError::Row { table, identity, event_id, error: error.clone() });
             }
             self.counters.bad_rows += 1;
         }
@@ -563,10 +563,13 @@ impl Decoder {
 
 /// Returns why the stream is held at a row of an unlisted table.
 fn unlisted_hold(table: &TableName) -> Failure {
-    let reason = format!(
-        "[outbox_unlisted] the next event is in the outbox {table}, which the file of the active instance does \
-         not list; deploy a file that does, or to remove the outbox instead, see: {}",
-        command("man --read outboxes#removing-an-outbox")
+    let reason = Problem::new(
+        codes::OUTBOX_UNLISTED,
+        format!("the next event is in the outbox {table}, which the file of the active instance does not list"),
+    )
+    .hint(
+        Hint::new("deploy a file that does, or to remove the outbox instead, see: ")
+            .walpost("man --read outboxes#removing-an-outbox"),
     );
     Failure::new(Class::Route, reason)
 }

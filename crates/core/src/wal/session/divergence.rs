@@ -13,17 +13,13 @@
 //! transaction is newer than the checkpoint and outbox rows would be lost.
 
 use super::Start;
+use crate::codes;
+use crate::problem::Problem;
 use crate::protocol::lsn::Lsn;
 use crate::time::Timestamp;
 
 /// The WAL before the start position contains outbox rows that were never published.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "[wal_diverged] the WAL before {position} was settled with a commit at {}, but it now contains outbox rows \
-     committed later, from {} on: the server was restored from older data and wrote new rows at those positions, or \
-     the rows belong to a publication that was not read at the time",
-    .settled.to_rfc3339(), .first.to_rfc3339()
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Diverged {
     /// The start position.
     pub position: Lsn,
@@ -31,6 +27,27 @@ pub struct Diverged {
     pub settled: Timestamp,
     /// The commit time of the first unpublished row.
     pub first: Timestamp,
+}
+
+impl Diverged {
+    /// Returns the problem.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        let position = self.position;
+        let settled = self.settled.to_rfc3339();
+        let first = self.first.to_rfc3339();
+        Problem::new(
+            codes::WAL_DIVERGED,
+            format!(
+                "the WAL before {position} was settled with a commit at {settled}, but it now contains outbox rows \
+                     committed later, from {first} on"
+            ),
+        )
+        .cause(
+            "the server was restored from older data and wrote new rows at those positions, or the rows belong to a \
+                publication that was not read at the time",
+        )
+    }
 }
 
 /// Compares the commit times before the start position with the checkpoint's.

@@ -1,38 +1,30 @@
 //! What decoding a stream reports to the driver: errors, notices and counts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::divergence::Diverged;
+use crate::codes;
 use crate::diagnostics::row_error::RowError;
 use crate::position::Identity;
+use crate::problem::Problem;
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::ParseError;
 use crate::router::InvalidOperation;
 use crate::table::TableName;
 
 /// Why a frame could not be applied.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionError {
     /// The driver passed a frame while [`Session::wants_frames`](super::Session::wants_frames) was false.
-    #[error("[unexpected] the session received a frame while it was paused")]
     NotReady,
     /// The frame is not a valid pgoutput message.
-    #[error("[postgres_protocol_error] cannot parse a pgoutput message from the server")]
-    Unreadable(#[from] ParseError),
+    Unreadable(ParseError),
     /// The sequence of messages violates the protocol.
-    #[error("[postgres_protocol_error] the server violated the replication protocol: {0}")]
-    Protocol(#[from] ProtocolError),
+    Protocol(ProtocolError),
     /// The server's WAL differs from the WAL that was settled.
-    #[error(transparent)]
-    Diverged(#[from] Diverged),
+    Diverged(Diverged),
     /// An outbox row cannot be routed, and the relay is configured to stop at a bad row.
-    #[error(
-        "[row_unpublishable] cannot publish a row of {table} ({id}commit {commit}, insert {number} of its \
-         transaction): {fault}",
-        id = .event_id.as_ref().map(|id| format!("id {id}, ")).unwrap_or_default(),
-        commit = .identity.commit_lsn,
-        number = .identity.ordinal + 1
-    )]
     Row {
         /// The outbox.
         table: TableName,
@@ -41,14 +33,59 @@ pub enum SessionError {
         /// The text of the column for the `id` header, if any.
         event_id: Option<String>,
         /// The routing error.
-        fault: RowError,
+        error: RowError,
     },
     /// An outbox row was updated, and the configuration forbids that.
-    #[error(
-        "[outbox_updated] a row of {0} was updated: outbox rows must not be updated, and table.op.invalid.behavior is \
-         fatal; make the publication publish only inserts, or set the option to warn"
-    )]
     Updated(TableName),
+}
+
+impl SessionError {
+    /// Returns the problem.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        match self {
+            Self::NotReady => Problem::new(codes::UNEXPECTED, "the session received a frame while it was paused"),
+            Self::Unreadable(error) => {
+                Problem::new(codes::POSTGRES_PROTOCOL_ERROR, "cannot parse a pgoutput message from the server")
+                    .cause(error)
+            }
+            Self::Protocol(error) => {
+                Problem::new(codes::POSTGRES_PROTOCOL_ERROR, "the server violated the replication protocol")
+                    .cause(error)
+            }
+            Self::Diverged(diverged) => diverged.problem(),
+            Self::Row { table, identity, event_id, error } => {
+                let id = event_id.as_ref().map(|id| format!("id {id}, ")).unwrap_or_default();
+                let place =
+                    format!("commit {}, insert {} of its transaction", identity.commit_lsn, identity.ordinal + 1);
+                Problem::new(codes::ROW_UNPUBLISHABLE, format!("cannot publish a row of {table} ({id}{place})"))
+                    .because(error)
+            }
+            Self::Updated(table) => Problem::new(codes::OUTBOX_UPDATED, format!("a row of {table} was updated"))
+                .cause("outbox rows must not be updated, and table.op.invalid.behavior is fatal")
+                .hint("make the publication publish only inserts, or set the option to warn"),
+        }
+    }
+}
+
+crate::error_with_problem!(SessionError);
+
+impl From<ParseError> for SessionError {
+    fn from(error: ParseError) -> Self {
+        Self::Unreadable(error)
+    }
+}
+
+impl From<ProtocolError> for SessionError {
+    fn from(error: ProtocolError) -> Self {
+        Self::Protocol(error)
+    }
+}
+
+impl From<Diverged> for SessionError {
+    fn from(error: Diverged) -> Self {
+        Self::Diverged(error)
+    }
 }
 
 /// A violation of the replication protocol by the server.
@@ -102,7 +139,7 @@ pub enum Notice {
     /// This outbox's table was renamed, and its new name is not a configured outbox.
     Renamed(TableName),
     /// The stream is held for the rest of the session, for this reason.
-    Held(String),
+    Held(Arc<Problem>),
     /// The open Kafka transaction has used half of its timeout. The fields are its age and the timeout.
     GroupOld(Duration, Duration),
     /// The server sent a message type that is not in protocol version 1. Reported once for each connection.

@@ -1,9 +1,11 @@
 //! Pauses the stream at a row whose schema has not arrived from the registry, and routes that row again on a timer.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Cause, Session};
 use crate::diagnostics::failure::{Class, Failure};
+use crate::problem::Problem;
 use crate::protocol::frame::XLogData;
 use crate::time::Moment;
 
@@ -25,15 +27,15 @@ pub(super) struct Wait {
 
 impl Wait {
     /// Begins a wait, or continues the `earlier` one.
-    fn new(reason: &str, earlier: Option<&Self>, now: Moment) -> Self {
+    fn new(problem: &Problem, earlier: Option<&Self>, now: Moment) -> Self {
         let since = earlier.map_or(now, |earlier| earlier.since);
         let retry_at = now.after((now.since(since) / 4).clamp(MIN_INTERVAL, MAX_INTERVAL));
-        Self { failure: Failure::new(Class::Route, reason), since, retry_at, is_held: now.since(since) >= HOLD_AFTER }
+        Self { failure: Failure::new(Class::Route, problem), since, retry_at, is_held: now.since(since) >= HOLD_AFTER }
     }
 
     /// Each attempt to route replays costs a catalog query, so they are retried at the longest interval.
-    pub(super) fn for_replays(reason: &str, earlier: Option<&Self>, now: Moment) -> Self {
-        Self { retry_at: now.after(MAX_INTERVAL), ..Self::new(reason, earlier, now) }
+    pub(super) fn for_replays(problem: &Problem, earlier: Option<&Self>, now: Moment) -> Self {
+        Self { retry_at: now.after(MAX_INTERVAL), ..Self::new(problem, earlier, now) }
     }
 
     /// Returns the reason for a wait that has become a hold.
@@ -46,14 +48,14 @@ impl Wait {
 #[derive(Debug)]
 pub(super) struct SchemaWait {
     frame: XLogData,
-    reason: String,
+    problem: Arc<Problem>,
     /// Set by the first poll, because the decoder has no clock.
     pub(super) wait: Option<Wait>,
 }
 
 impl SchemaWait {
-    pub(super) fn new(frame: XLogData, reason: &str) -> Box<Self> {
-        Box::new(Self { frame, reason: reason.to_owned(), wait: None })
+    pub(super) fn new(frame: XLogData, problem: Arc<Problem>) -> Box<Self> {
+        Box::new(Self { frame, problem, wait: None })
     }
 
     pub(super) fn retry_at(&self) -> Option<Moment> {
@@ -74,7 +76,7 @@ impl Session {
             Err(error) => self.end(Cause::Broken(error), now),
         }
         if let Some(next) = &mut self.decoder.schema_wait {
-            next.wait = Some(Wait::new(&next.reason, wait.wait.as_ref(), now));
+            next.wait = Some(Wait::new(&next.problem, wait.wait.as_ref(), now));
         }
     }
 

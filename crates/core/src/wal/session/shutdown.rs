@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Cause, End, Phase, Session};
+use crate::codes;
 use crate::delivery::transaction::SinkTransaction;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::position::Identity;
+use crate::problem::Problem;
 use crate::time::Moment;
 
 /// What a session has lost.
@@ -67,8 +69,10 @@ impl Session {
 
     /// Ends the session immediately, because the sink can begin no further transaction until it is reopened.
     pub fn sink_closed(&mut self, now: Moment) {
-        let reason = "[transaction_commit_repeated] a request to commit may have been sent twice, so the Kafka \
-                      producer needs a new epoch";
+        let reason = Problem::new(
+            codes::TRANSACTION_COMMIT_REPEATED,
+            "a request to commit may have been sent twice, so the Kafka producer needs a new epoch",
+        );
         self.abort(None, Failure::new(Class::Withdrawn, reason), now);
     }
 

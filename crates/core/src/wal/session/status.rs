@@ -145,15 +145,7 @@ impl Session {
     pub fn counters(&self) -> Counters {
         let Counts { failed, parked, replayed, returned, dropped } = self.dispatcher.dlq.counts;
         let stale_reports = self.dispatcher.stale_reports;
-        Counters {
-            stale_reports,
-            failed: failed,
-            parked,
-            replayed,
-            returned,
-            given_up: dropped,
-            ..self.decoder.counters()
-        }
+        Counters { stale_reports, failed, parked, replayed, returned, given_up: dropped, ..self.decoder.counters() }
     }
 
     /// Returns the number of keys known to have open dead letters.

@@ -11,7 +11,9 @@ mod progress;
 mod protocol;
 mod shutdown;
 
+use crate::codes;
 use crate::dlq::Request;
+use crate::problem::Problem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -229,7 +231,7 @@ impl Driver {
     }
 
     fn fail(&mut self, ticket: u64, class: Class) -> &mut Self {
-        let outcome = Err(Failure::new(class, "it failed"));
+        let outcome = Err(Failure::new(class, Problem::new(codes::UNEXPECTED, "it failed")));
         self.session.delivery_reported(Delivery { ticket: Ticket(ticket), outcome }, self.now);
         self
     }
@@ -299,8 +301,7 @@ fn marked(request: Request) -> Vec<Marked> {
     let (topic, headers) = (std::sync::Arc::from("order"), Headers::new());
     let (key, value, timestamp_ms, is_dated_by_row, partition) = (None, None, 0, false, None);
     let record = Record { identity, topic, key, value, headers, timestamp_ms, is_dated_by_row, partition };
-    let dead_letter =
-        WalRow::default().to_dead_letter(identity, dlq::Cause::Row("it was bad".to_owned()), Some(record));
+    let dead_letter = WalRow::default().to_dead_letter(identity, row_cause("it was bad"), Some(record));
     vec![Marked {
         id: DEAD_LETTER,
         request,
@@ -320,7 +321,7 @@ fn parked_replays(ids: &[i64]) -> Vec<Marked> {
 }
 
 fn row_cause(reason: &str) -> dlq::Cause {
-    dlq::Cause::Row(reason.to_owned())
+    dlq::Cause::Row(Problem::new(codes::UNEXPECTED, reason).into())
 }
 
 /// Returns a policy that stops on a bad row instead of dead-lettering it.
@@ -337,5 +338,5 @@ fn publications(tickets: impl IntoIterator<Item = u64>) -> Vec<Polled> {
 }
 
 fn refused(class: Class) -> Refusal {
-    Refusal::Failed(Failure::new(class, "refused"))
+    Refusal::Failed(Failure::new(class, Problem::new(codes::UNEXPECTED, "refused")))
 }

@@ -254,10 +254,10 @@ fn busy_slot_takes_precedence_over_slot_ahead() {
 fn each_refusal_has_a_message_a_remedy_and_a_unique_exit_code() {
     let mut codes = std::collections::BTreeMap::new();
     for (.., state) in cases() {
-        assert!(!state.message().is_empty());
         assert_eq!(state.start().is_some(), state.exit_code() == 0, "{state:?}");
         if state.start().is_none() {
-            assert!(state.remedy().is_some(), "{state:?}");
+            let problem = state.problem().unwrap();
+            assert!(!problem.what.is_empty() && !problem.hint.is_empty(), "{state:?}");
             let kind = std::mem::discriminant(&state);
             assert_eq!(*codes.entry(state.exit_code()).or_insert(kind), kind, "{state:?}");
         }
@@ -279,7 +279,7 @@ fn remedies_name_only_commands_that_exist() {
     let commands =
         ["init", "repair", "checkpoint show", "checkpoint adopt-slot", "checkpoint forget", "checkpoint copy"];
     for (.., state) in cases() {
-        let remedy = state.remedy().unwrap_or_default();
+        let remedy = state.problem().map(|problem| problem.hint.to_string()).unwrap_or_default();
         for (at, _) in remedy.match_indices("walpost ") {
             let rest = &remedy[at + "walpost ".len()..];
             assert!(commands.iter().any(|command| rest.starts_with(command)), "{remedy}");
@@ -358,13 +358,14 @@ fn lost_slot_remedy_matches_the_invalidation_reason() {
         ("rows_removed", "hot_standby_feedback"),
     ] {
         let state = StartState::SlotLost { slot: "s".to_owned(), reason: reason.to_owned() };
-        let remedy = state.remedy().unwrap();
+        let problem = state.problem().unwrap();
+        let remedy = problem.hint.to_string();
         assert!(remedy.contains(advice), "{reason}: {remedy}");
         let others = ["max_slot_wal_keep_size", "idle_replication_slot_timeout", "hot_standby_feedback"];
         assert_eq!(
             others.iter().filter(|other| remedy.contains(**other)).count(),
             usize::from(others.contains(&advice))
         );
-        assert!(state.message().contains(reason), "{reason}");
+        assert!(problem.message_with_cause().contains(reason), "{reason}");
     }
 }

@@ -8,7 +8,9 @@ use std::borrow::Cow;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind as FieldKind, MessageDescriptor};
 use serde_json::Value;
 use serde_json::value::RawValue;
+use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::problem::Problem;
 
 use super::convert;
 use crate::json::{self, Kind, Member};
@@ -47,10 +49,9 @@ impl<'a> Inspection<'a> {
         inspection.message(descriptor, payload, false)?;
         let Self { payload, memory, repaired, repaired_until } = inspection;
         if memory > BASE_MEMORY + MEMORY_FACTOR * payload.len() {
-            return Err(RowError::new(
-                "[payload_too_large] the payload has too many values for the Protobuf encoder; split the event, or send \
-                 bulk data as one string",
-            ));
+            let what = "the payload has too many values for the Protobuf encoder";
+            let hint = "split the event, or send bulk data as one string";
+            return Err(RowError::new(Problem::new(codes::PAYLOAD_TOO_LARGE, what).hint(hint)));
         }
         Ok(if repaired_until == 0 { payload.into() } else { (repaired + &payload[repaired_until..]).into() })
     }

@@ -5,7 +5,7 @@ use super::*;
 /// Returns the bytes after the frame's header and the guess, or the reason.
 fn choose(schema_type: &str, schema: &str, name: &str, payload: &str) -> Result<(Vec<u8>, Option<String>), String> {
     let encoder = Encoder::new(1, schema_type, schema, &[]).unwrap();
-    let (framed, guess) = encoder.encode_and_guess(payload.as_bytes(), name).map_err(|error| error.reason)?;
+    let (framed, guess) = encoder.encode_and_guess(payload.as_bytes(), name).map_err(|error| error.to_string())?;
     Ok((framed[HEADER_BYTES..].to_vec(), guess))
 }
 

@@ -63,7 +63,7 @@ fn now() -> Timestamp {
 
 /// Builds dead letters whose values are hard to encode.
 fn unusual_dead_letters() -> Vec<DeadLetter> {
-    let bad = || Cause::Row("größe \"x\"\n\u{1}".to_owned());
+    let bad = || Cause::from_stored(CauseKind::Row, "größe \"x\"\n\u{1}");
     let recorded = |change: fn(&mut Record)| {
         let mut dead_letter = dead_letter(3, Some("k"), bad());
         dead_letter.record.iter_mut().for_each(change);
@@ -106,7 +106,7 @@ fn unusual_dead_letters() -> Vec<DeadLetter> {
             record: None,
             event_id: None,
             parking_key: None,
-            ..dead_letter(5, None, Cause::Route(String::new()))
+            ..dead_letter(5, None, Cause::from_stored(CauseKind::Route, ""))
         },
         DeadLetter { row: Row::default(), ..dead_letter(6, None, bad()) },
     ]
@@ -123,7 +123,8 @@ fn unusual_dead_letters_round_trip_exactly() {
 
 #[test]
 fn document_matches_format_version_1() {
-    let dead_letter = dead_letter(4, Some("order-7"), Cause::Row("too large".to_owned()));
+    let dead_letter =
+        dead_letter(4, Some("order-7"), Cause::from_stored(CauseKind::Row, "[record_too_large] too large"));
     let written: Value = serde_json::from_str(&write_document("orders", &dead_letter, now())).unwrap();
     let expected = json!({
         "format_version": 1,
@@ -138,7 +139,7 @@ fn document_matches_format_version_1() {
         "route": "order",
         "key": "order-7",
         "cause": "row",
-        "reason": "too large",
+        "reason": "[record_too_large] too large",
         "attempts": 1,
         "first_at": "2025-05-08T06:13:21.000000Z",
         "last_at": "2025-05-08T06:13:21.000000Z",
@@ -169,7 +170,7 @@ fn state_record() -> StateRecord {
     StateRecord {
         state: State::Waiting,
         cause: CauseKind::Row,
-        reason: Some("too large".to_owned()),
+        reason: Some("[record_too_large] too large".to_owned()),
         attempts: 3,
         last_at: now(),
         ended_at: None,
@@ -201,7 +202,7 @@ fn decode_errors_name_the_field_or_newer_version() {
         ("\"waiting\"", "\"gone\"", DecodeError::Field("state")),
         ("\"attempts\":3", "\"attempts\":-3", DecodeError::Field("attempts")),
         ("\"row\"", "null", DecodeError::Field("cause")),
-        ("\"too large\"", "7", DecodeError::Field("reason")),
+        ("\"[record_too_large] too large\"", "7", DecodeError::Field("reason")),
         ("2025-05-08T", "2025-13-08T", DecodeError::Field("last_at")),
     ] {
         let bad = good.replace(from, to);

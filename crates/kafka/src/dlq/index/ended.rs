@@ -71,7 +71,7 @@ impl Index {
         match summary.after(kind, record) {
             Update::Ended(ended) => drop(self.ended.insert(row, ended)),
             Update::Gone => drop(self.ended.remove(&row)),
-            Update::Damaged(reason) => self.report_damaged(record.offset, reason),
+            Update::Damaged(reason) => self.report_damaged(record.offset, &reason.into()),
             Update::Open => {
                 warn!(
                     code = "dlq_topic_changed",

@@ -7,7 +7,6 @@ use walpost_core::dlq::admin::{CauseKind, Mark, State, Unreadable};
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
-use super::super::format;
 use super::super::format::{Document, MarkRecord, StateRecord};
 use super::super::parts::Assembler;
 use super::part_keys::PartKeys;
@@ -62,14 +61,14 @@ impl DocumentInfo {
         let details = || Details {
             table: dead_letter.table.clone(),
             event_id: dead_letter.event_id.clone(),
-            reason: format::reason(&dead_letter.cause).map(str::to_owned),
+            reason: dead_letter.cause.stored_reason(),
             topic: dead_letter.record.as_ref().map(|record| record.topic.to_string()),
             bytes: dead_letter.row.relation.len() + dead_letter.row.insert.len() + value.map_or(0, bytes::Bytes::len),
         };
         Self {
             offsets,
             queue,
-            cause: format::cause_kind(&dead_letter.cause),
+            cause: dead_letter.cause.kind(),
             writes: 1,
             parked_bytes: dead_letter.row.insert.len() as u64,
             first_at: *first_at,

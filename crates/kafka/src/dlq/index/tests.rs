@@ -109,7 +109,7 @@ impl Topic {
 }
 
 fn bad() -> Cause {
-    Cause::Row("bad".to_owned())
+    Cause::from_stored(CauseKind::Row, "bad")
 }
 
 /// Builds a topic with dead letters 0 to 2 for key `a`, 3 and 4 for key `b`, and 5 without a key.
@@ -119,7 +119,7 @@ fn queues() -> (Topic, Vec<i64>) {
         dead_letter(0, Some("a"), bad()),
         dead_letter(1, Some("a"), Cause::Parked),
         dead_letter(2, Some("a"), Cause::Parked),
-        dead_letter(3, Some("b"), Cause::Route("closed".to_owned())),
+        dead_letter(3, Some("b"), Cause::from_stored(CauseKind::Route, "closed")),
         dead_letter(4, Some("b"), Cause::Parked),
         dead_letter(5, None, bad()),
     ] {
@@ -160,7 +160,7 @@ fn inventory_counts_only_open_dead_letters() {
     assert_eq!(firsts(&topic), [1, 3], "only open dead letters count");
     // A parked dead letter that fails on replay becomes a root.
     topic.mark(ids[1], Mark::Replay);
-    topic.conclude(ids[1], &Conclusion::Returned("too large".to_owned()));
+    topic.conclude(ids[1], &Conclusion::Returned(Cause::from_stored(CauseKind::Row, "[record_too_large] too large")));
     assert_eq!(summary(&topic), (5, 3, 2, vec![("a".into(), 2), ("b".into(), 2)]));
     assert_eq!(topic.states(), "dropped waiting waiting waiting waiting waiting");
 }
@@ -186,7 +186,7 @@ fn unmarked_dead_letter_blocks_its_key_unless_overtaking() {
     assert_eq!(topic.next(false), [ids[0], ids[1], ids[2], ids[5]]);
     topic.conclude(ids[0], &Conclusion::Sent);
     assert_eq!(topic.next(false), [ids[1], ids[2], ids[5]]);
-    topic.conclude(ids[1], &Conclusion::Returned("again".to_owned()));
+    topic.conclude(ids[1], &Conclusion::Returned(Cause::from_stored(CauseKind::Row, "again")));
     assert_eq!(topic.next(false), [ids[5]], "a failed replay blocks its key");
     topic.mark(ids[1], Mark::Replay);
     assert_eq!(topic.next(false), [ids[1], ids[2], ids[5]]);
@@ -258,7 +258,8 @@ fn ended_dead_letter_stays_ended() {
     let (mut topic, ids) = queues();
     topic.mark(ids[0], Mark::Replay);
     assert!(topic.conclude(ids[0], &Conclusion::Sent));
-    for end in [Conclusion::Sent, Conclusion::Dropped, Conclusion::Returned("late".to_owned())] {
+    for end in [Conclusion::Sent, Conclusion::Dropped, Conclusion::Returned(Cause::from_stored(CauseKind::Row, "late"))]
+    {
         assert!(!topic.conclude(ids[0], &end));
     }
     topic.mark(ids[0], Mark::Replay);
@@ -268,8 +269,8 @@ fn ended_dead_letter_stays_ended() {
     assert_eq!(topic.index.prior_state(&RowId { commit_time: now(), ..row }, now()), PriorState::Unknown);
     // Repeating a conclusion changes nothing.
     topic.mark(ids[3], Mark::Replay);
-    assert!(topic.conclude(ids[3], &Conclusion::Returned("again".to_owned())));
-    assert!(!topic.conclude(ids[3], &Conclusion::Returned("again".to_owned())));
+    assert!(topic.conclude(ids[3], &Conclusion::Returned(Cause::from_stored(CauseKind::Row, "again"))));
+    assert!(!topic.conclude(ids[3], &Conclusion::Returned(Cause::from_stored(CauseKind::Row, "again"))));
 }
 
 #[test]
@@ -331,13 +332,13 @@ fn ignores_other_relays_and_reports_damaged_records() {
     let damaged = topic.index.damaged();
     assert_eq!(damaged.len(), 3, "{damaged:?}");
     for word in ["not a valid DLQ key", "not a JSON object", "headers"] {
-        assert!(damaged.iter().any(|named| named.contains(word)), "{word} in {damaged:?}");
+        assert!(damaged.iter().any(|named| named.to_string().contains(word)), "{word} in {damaged:?}");
     }
     // The damaged state record leaves it unknown whether that dead letter was sent.
     let unreadable = topic.index.unreadable();
     assert_eq!(unreadable.len(), 1, "{unreadable:?}");
     assert_eq!(unreadable[0].key, key::write("orders", &row, Kind::State));
-    assert!(unreadable[0].reason.contains("format_version"), "{unreadable:?}");
+    assert!(unreadable[0].reason.to_string().contains("format_version"), "{unreadable:?}");
     topic.append(vec![of(&key::write("orders", &row, Kind::State), SENT_STATE)]);
     assert!(topic.index.unreadable().is_empty(), "a valid state record clears the error");
 }
@@ -365,7 +366,7 @@ fn undecodable_document_is_unreadable_until_rewritten_ended_or_deleted() {
         assert_eq!(unreadable.len(), 1, "{reason}");
         let Unreadable { id, key, reason: actual } = &unreadable[0];
         assert_eq!((*id, key.as_bytes()), (1, &*its_key));
-        assert!(actual.contains(reason), "{reason} in {actual}");
+        assert!(actual.to_string().contains(reason), "{reason} in {actual}");
         assert_eq!(topic.index.inventory().entries, 1, "only the readable dead letter counts");
 
         let mut ended = topic.clone_log();
@@ -449,8 +450,8 @@ fn parked_dead_letters_follow_once_unblocked() {
     topic.mark(ids[3], Mark::Replay);
     assert_eq!((topic.open_states().as_str(), topic.next(true)), ("rrrr", ids[1..].to_vec()));
     // The parked dead letter fails on replay and becomes a root.
-    assert!(topic.conclude(ids[1], &Conclusion::Returned("bad too".to_owned())));
-    assert!(!topic.conclude(ids[1], &Conclusion::Returned("bad too".to_owned())));
+    assert!(topic.conclude(ids[1], &Conclusion::Returned(Cause::from_stored(CauseKind::Row, "bad too"))));
+    assert!(!topic.conclude(ids[1], &Conclusion::Returned(Cause::from_stored(CauseKind::Row, "bad too"))));
     assert_eq!((topic.open_states().as_str(), topic.next(false)), ("wwrw", Vec::new()));
     topic.mark(ids[1], Mark::Replay);
     assert_eq!(topic.open_states(), "rrrr");
@@ -513,7 +514,7 @@ fn mark_set_during_replay_survives_its_failure() {
             topic.index.start_acting_on([DeadLetterId(ids[0])].into_iter());
             topic.mark(ids[0], mark);
             topic.compact();
-            topic.conclude(ids[0], &Conclusion::Returned("bad too".to_owned()));
+            topic.conclude(ids[0], &Conclusion::Returned(Cause::from_stored(CauseKind::Row, "bad too")));
             assert_eq!(topic.open_states(), expected, "{mark:?}, followed: {followed}");
         }
     }

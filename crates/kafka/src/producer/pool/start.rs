@@ -11,7 +11,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::oneshot::{Receiver, channel};
 
 use crate::client::context::Context;
-use crate::client::{Client, creation_error_message, run_in_background};
+use crate::client::{Client, creation_problem, run_in_background};
 use crate::settings::Settings;
 
 /// The time limit for reaching one broker, and for getting a producer ID.
@@ -98,7 +98,7 @@ fn start(settings: &Settings, context: Context, partitions: &[Partition]) -> Res
 }
 
 fn create(settings: &Settings, context: Context) -> Result<Client, StartError> {
-    Client::new(settings, context).map_err(|error| StartError::Other(creation_error_message(&error)))
+    Client::new(settings, context).map_err(|error| StartError::Other(creation_problem(&error).without_code()))
 }
 
 fn thread_exited() -> StartError {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 
 use crate::admin::inspect::InsertPath;

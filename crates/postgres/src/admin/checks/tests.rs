@@ -1,4 +1,4 @@
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::position::{SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
@@ -205,8 +205,10 @@ fn reports_publication_and_table_problems_with_remedies() {
 #[test]
 fn missing_table_is_a_gap_only_after_first_start() {
     let mut publications = healthy().publications;
+    publications[0].members.clear();
     publications[0].tables.clear();
-    let gone = unpublished_outbox(&publications, &[outbox()], &subject()).expect("a gap").to_string();
+    let gone =
+        unpublished_outbox(&publications, &[outbox()], &subject(), SlotCondition::Usable).expect("a gap").to_string();
     assert!(gone.contains("[outbox_table_missing]") && gone.contains("outbox.table"), "{gone}");
     assert!(gone.contains("walpost status") && !gone.contains("adds it"), "{gone}");
     let message = |publications: &[Publication], missing: &[TableName]| {
@@ -318,7 +320,8 @@ fn reports_gap_if_rows_would_be_skipped() {
     for (change, expected) in cases {
         let mut publications = healthy().publications;
         change(&mut publications);
-        let gap = unpublished_outbox(&publications, &[], &subject()).map(|finding| finding.to_string());
+        let gap = unpublished_outbox(&publications, &[], &subject(), SlotCondition::Usable)
+            .map(|finding| finding.to_string());
         match expected {
             None => assert_eq!(gap, None),
             Some(part) => assert!(gap.as_ref().is_some_and(|gap| gap.contains(part)), "{part}: {gap:?}"),
@@ -329,33 +332,43 @@ fn reports_gap_if_rows_would_be_skipped() {
 #[test]
 fn gap_remedy_depends_on_the_cause() {
     type Change = fn(&mut Publication);
-    let cases: [(Change, &str); 4] = [
-        (|found| found.inserts = false, "ALTER PUBLICATION \"walpost\" SET (publish = 'insert');"),
+    let cases: [(Change, &str); 5] = [
+        (|found| found.tables.clear(), "run: walpost check"),
+        (|found| found.inserts = false, "ALTER PUBLICATION \"walpost\" SET (publish = 'insert')"),
         (
             |found| (found.inserts, found.updates, found.truncates) = (false, true, true),
-            "ALTER PUBLICATION \"walpost\" SET (publish = 'insert, update, truncate');",
+            "ALTER PUBLICATION \"walpost\" SET (publish = 'insert, update, truncate')",
         ),
         (
             |found| {
                 found.via_root = false;
                 found.tables[0].name.table = "outbox_p1".to_owned();
             },
-            "ALTER PUBLICATION \"walpost\" SET (publish_via_partition_root = true);",
+            "ALTER PUBLICATION \"walpost\" SET (publish_via_partition_root = true)",
         ),
         (
             |found| {
                 found.members.clear();
                 found.tables.clear();
             },
-            "walpost init, which adds it;",
+            "walpost init, which adds it",
         ),
     ];
     for (change, remedy) in cases {
         let mut publications = healthy().publications;
         change(&mut publications[0]);
-        let gap = unpublished_outbox(&publications, &[], &subject()).expect("a gap");
-        assert!(gap.hint.to_string().contains(remedy) && gap.hint.to_string().contains("walpost status"), "{gap}");
+        let gap = unpublished_outbox(&publications, &[], &subject(), SlotCondition::Usable).expect("a gap");
+        assert!(gap.hint.to_string().ends_with(remedy), "{gap}");
     }
+}
+
+#[test]
+fn outbox_of_a_lost_slot_is_added_without_init() {
+    let mut publications = healthy().publications;
+    publications[0].members.clear();
+    publications[0].tables.clear();
+    let gap = unpublished_outbox(&publications, &[], &subject(), SlotCondition::Lost).expect("a gap");
+    assert_eq!(gap.hint.to_string(), r#"run: ALTER PUBLICATION "walpost" ADD TABLE "public"."outbox""#);
 }
 
 #[test]
@@ -370,88 +383,9 @@ fn notes_row_filters_only_on_outboxes() {
     assert_eq!((finding.severity, finding.subject.as_str()), (Severity::Note, "outbox public.outbox"));
 }
 
-/// A name, an edit between two reads of the catalog, and the change that should be detected.
-type Edit = (&'static str, fn(&mut Publication), Option<Change>);
-
-const EDITS: [Edit; 14] = [
-    ("nothing", |_| {}, None),
-    ("the table removed and added again", |found| found.tables[0].entry.members = vec![9], Some(Change::Broken)),
-    ("the table added with its schema too", |found| found.tables[0].entry.members = vec![3, 9], None),
-    ("the table recreated", |found| found.tables[0].entry.relation = Some(9), Some(Change::Broken)),
-    ("the publication recreated", |found| found.tables[0].entry.publication = 9, Some(Change::Broken)),
-    ("the table removed", |found| found.tables.clear(), Some(Change::Broken)),
-    ("inserts no longer published", |found| found.inserts = false, Some(Change::Broken)),
-    ("the publication altered and reverted", |found| found.tables[0].entry.writer = 701, Some(Change::Broken)),
-    (
-        "another owner",
-        |found| {
-            found.tables[0].entry.writer = 701;
-            found.tables[0].entry.settings = "{\"pubowner\": 11}".to_owned();
-        },
-        None,
-    ),
-    (
-        "a row filter",
-        |found| {
-            found.tables[0].entry.members = vec![9];
-            found.tables[0].entry.restriction = Some("(id > 1)".to_owned());
-        },
-        Some(Change::Altered),
-    ),
-    (
-        "only the row filter changed",
-        |found| found.tables[0].entry.restriction = Some("(id > 1)".to_owned()),
-        Some(Change::Altered),
-    ),
-    (
-        "a row filter, and the publication altered and reverted",
-        |found| {
-            found.tables[0].entry.writer = 701;
-            found.tables[0].entry.members = vec![9];
-            found.tables[0].entry.restriction = Some("(id > 1)".to_owned());
-        },
-        Some(Change::Broken),
-    ),
-    (
-        "another owner, and the table removed and added again",
-        |found| {
-            found.tables[0].entry.writer = 701;
-            found.tables[0].entry.settings = "{\"pubowner\": 11}".to_owned();
-            found.tables[0].entry.members = vec![9];
-        },
-        Some(Change::Broken),
-    ),
-    ("the publication FOR ALL TABLES", |found| found.tables[0].entry.members.clear(), Some(Change::Broken)),
-];
-
-#[test]
-fn detects_interrupted_publication_from_rewritten_catalog_rows() {
-    let second = || {
-        let mut second = healthy().publications.remove(0);
-        second.name = "second".to_owned();
-        second.tables[0].entry.publication = 2;
-        second
-    };
-    for (name, edit, expected) in EDITS {
-        let before = Coverage::of(&healthy().publications, &subject());
-        let mut publications = healthy().publications;
-        edit(&mut publications[0]);
-        let now = Coverage::of(&publications, &subject());
-        let changes: Vec<_> = now.changes_since(&before).into_iter().map(|(_, change)| change).collect();
-        assert_eq!(changes, Vec::from_iter(expected), "{name}");
-        assert_eq!(now.changes_since(&now), [], "{name}: reported once");
-        // No row is skipped while another publication covers the table.
-        let before = Coverage::of(&[healthy().publications.remove(0), second()], &subject());
-        publications.push(second());
-        assert_eq!(Coverage::of(&publications, &subject()).changes_since(&before), [], "{name}");
-        // An outbox that was not published before has no change.
-        assert_eq!(now.changes_since(&Coverage::of(&[], &subject())), []);
-    }
-}
-
 #[test]
 fn dropped_publication_remedy_also_repairs_slot() {
-    let missing = unpublished_outbox(&[], &[], &subject()).expect("a gap");
+    let missing = unpublished_outbox(&[], &[], &subject(), SlotCondition::Usable).expect("a gap");
     for part in [
         "CREATE PUBLICATION \"walpost\" FOR TABLE \"public\".\"outbox\"",
         "walpost repair --fill --since TIME",

@@ -1,8 +1,9 @@
 //! Reads `pg_locks` to explain a wait. Needs no privilege and takes no lock on a user's table.
 
-use std::fmt;
 use std::time::Duration;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::table::TableName;
 
 use crate::client::error::Error;
@@ -18,17 +19,20 @@ pub struct LockWait {
     pub blockers: Vec<i32>,
 }
 
-impl fmt::Display for LockWait {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let blockers = describe_processes(&self.blockers);
-        match &self.relation {
-            _ if self.blockers.is_empty() => f.write_str(
-                "[waiting_for_standby] a commit is waiting for a synchronous database replica; connect one, or \
-                 change synchronous_standby_names",
-            ),
-            Some(relation) => write!(f, "[waiting_for_lock] waiting for a lock on {relation}, blocked by {blockers}"),
-            None => write!(f, "[waiting_for_lock] waiting for an open transaction to end, blocked by {blockers}"),
+impl LockWait {
+    /// Returns what the session waits for.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        if self.blockers.is_empty() {
+            return Problem::new(codes::WAITING_FOR_STANDBY, "a commit is waiting for a synchronous database replica")
+                .hint("connect one, or change synchronous_standby_names");
         }
+        let blockers = describe_processes(&self.blockers);
+        let what = match &self.relation {
+            Some(relation) => format!("waiting for a lock on {relation}, blocked by {blockers}"),
+            None => format!("waiting for an open transaction to end, blocked by {blockers}"),
+        };
+        Problem::new(codes::WAITING_FOR_LOCK, what)
     }
 }
 

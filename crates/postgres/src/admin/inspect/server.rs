@@ -112,15 +112,7 @@ SELECT r.rolname::text AS name, r.rolsuper AS is_superuser,
 FROM pg_roles r WHERE r.rolname = current_user";
 
 impl Server {
-    /// Returns an error message and a hint if all replication slots are in use.
-    #[must_use]
-    pub(crate) fn no_room_for_a_slot(&self) -> Option<(String, &'static str)> {
-        let Problem { code, what, .. } = self.slots_exhausted()?;
-        let hint = "raise max_replication_slots and restart PostgreSQL, or drop an unused slot with: SELECT \
-                    pg_drop_replication_slot('SLOT_NAME')";
-        Some((format!("{code} {what}"), hint))
-    }
-
+    /// Returns the problem if all replication slots are in use.
     pub(crate) fn slots_exhausted(&self) -> Option<Problem> {
         if i64::try_from(self.slots.len()).is_ok_and(|slots| slots < self.max_slots) {
             return None;

@@ -158,7 +158,7 @@ fn distinguishes_newer_format_from_damage() {
     assert!(matches!(decode(Path::new("c"), bytes), Err(Error::NewerFormat { found: 2 })));
     for bytes in [&b""[..], b"{}", b"nonsense", b"{\"checksum\":\"\",\"checkpoint\":{}}"] {
         let error = decode(Path::new("c"), bytes).unwrap_err();
-        assert!(matches!(error, Error::Damaged { .. }) && error.remedy().is_some(), "{error}");
+        assert!(matches!(error, Error::Damaged { .. }) && error.needs_operator(), "{error}");
     }
 }
 
@@ -170,7 +170,7 @@ async fn missing_directory_error_names_path() {
     let claim = store.claim(&checkpoint(1)).await.unwrap_err();
     for error in [load, claim] {
         assert!(error.to_string().contains("absent/checkpoint"), "{error}");
-        assert!(error.remedy().is_some_and(|remedy| remedy.contains("create its directory")), "{error}");
+        assert!(error.problem().hint.to_string().contains("create its directory"), "{error}");
     }
 }
 
@@ -188,8 +188,8 @@ fn retries_only_transient_file_errors() {
         (ErrorKind::Other, None),
     ] {
         let error = Error::File { path: "c".into(), action: "read", source: kind.into() };
-        assert_eq!(error.remedy().is_some(), remedy.is_some(), "{kind}: {error}");
-        assert!(error.remedy().unwrap_or_default().contains(remedy.unwrap_or_default()), "{kind}: {error}");
+        assert_eq!(error.needs_operator(), remedy.is_some(), "{kind}: {error}");
+        assert!(error.problem().hint.to_string().contains(remedy.unwrap_or_default()), "{kind}: {error}");
     }
 }
 

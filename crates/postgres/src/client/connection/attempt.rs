@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 
 use super::{ConnectionSettings, Endpoint, Host, Secret, TlsMode};
 use crate::client::error::Error;
@@ -39,7 +40,7 @@ pub(crate) async fn connect<T, F: Future<Output = Result<T, Error>>>(
     log_in: impl Fn(Attempt) -> F,
 ) -> Result<T, Error> {
     for warning in &settings.ignored {
-        warnings::weak_setting(codes::LIBPQ_VARIABLE_IGNORED, warning);
+        warnings::weak_setting(Problem::new(codes::LIBPQ_VARIABLE_IGNORED, warning));
     }
     let mode = settings.tls().mode;
     let has_choice = mode == TlsMode::Prefer && matches!(endpoint.host, Host::Name(_));
@@ -54,7 +55,7 @@ pub(crate) async fn connect<T, F: Future<Output = Result<T, Error>>>(
         result => return result,
     };
     let tries_again = if starts_plain {
-        first.class().is_login_failure()
+        first.is_login_failure()
     } else {
         // Unlike libpq, never send the password without encryption after a failed handshake or a wrong password.
         first.sqlstate() == NOT_ADMITTED && attempt.tls_offered.load(Ordering::Relaxed)
@@ -65,11 +66,11 @@ pub(crate) async fn connect<T, F: Future<Output = Result<T, Error>>>(
     match log_in(Attempt { requests_tls: starts_plain, ..attempt }).await {
         Ok(session) => {
             if !starts_plain {
-                let message = format!(
-                    "connected to {endpoint} without TLS, because sslmode is prefer and pg_hba.conf refuses TLS: \
-                     {first}; set sslmode to require or disable"
+                let what = format!(
+                    "connected to {endpoint} without TLS, because sslmode is prefer and pg_hba.conf refuses TLS"
                 );
-                warnings::weak_setting(codes::TLS_FALLBACK, &message);
+                let fallback = Problem::new(codes::TLS_FALLBACK, what).because(&first);
+                warnings::weak_setting(fallback.hint("set sslmode to require or disable"));
             }
             Ok(session)
         }

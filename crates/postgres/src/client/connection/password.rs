@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting;
 
@@ -78,7 +79,9 @@ impl ConnectionSettings {
         let (None, Some(path)) = (fixed, passfile) else { return Ok(fixed.clone()) };
         // As in libpq, an unusable file is not an error, because the server may not ask for a password.
         let password = passfile::password(path, false, endpoint, &self.database, &self.user).unwrap_or_else(|error| {
-            warnings::weak_setting(codes::PASSFILE_IGNORED, &format!("ignoring libpq's password file: {error}"));
+            warnings::weak_setting(
+                Problem::new(codes::PASSFILE_IGNORED, "ignoring libpq's password file").cause(error),
+            );
             None
         });
         Ok(password.map(Secret))

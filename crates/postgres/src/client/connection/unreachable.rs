@@ -11,11 +11,11 @@ impl Error {
     /// Converts a network failure or timeout while connecting into [`Error::Unreachable`], which names the servers in
     /// `tried`. Returns any other error unchanged.
     pub(crate) fn with_servers(self, settings: &ConnectionSettings, tried: &[Endpoint]) -> Self {
-        let Some((reason, remedy)) = self.unreachable() else { return self };
+        let Some((reason, hint)) = self.unreachable() else { return self };
         let addresses: Vec<String> = tried.iter().map(Endpoint::to_string).collect();
         let servers =
             format!("{} (database \"{}\", user \"{}\")", addresses.join(", "), settings.database(), settings.user());
-        Self::Unreachable { servers, reason, remedy }
+        Self::Unreachable { servers, reason, hint }
     }
 
     /// Combines the errors from trying several servers in turn. Returns the last server's error, with a reason for each
@@ -25,7 +25,7 @@ impl Error {
         let causes: Vec<_> = attempts
             .iter()
             .filter_map(|(endpoint, error)| {
-                error.unreachable().map(|(reason, remedy)| (endpoint.to_string(), reason, remedy))
+                error.unreachable().map(|(reason, hint)| (endpoint.to_string(), reason, hint))
             })
             .collect();
         let Some((_, last)) = attempts.pop() else { return Self::Ended };
@@ -35,8 +35,8 @@ impl Error {
             {
                 let reasons: Vec<String> =
                     causes.iter().map(|(endpoint, reason, _)| format!("{endpoint}: {reason}")).collect();
-                let remedy = "start PostgreSQL, or correct the hosts and ports in source.url";
-                Self::Unreachable { servers, reason: reasons.join(", "), remedy }
+                let hint = "start PostgreSQL, or correct the hosts and ports in source.url";
+                Self::Unreachable { servers, reason: reasons.join(", "), hint }
             }
             (error, _) => error,
         }
@@ -73,8 +73,6 @@ fn network_reason(error: &(dyn std::error::Error + 'static)) -> (String, &'stati
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
-
-    use walpost_core::diagnostics::failure::chain;
 
     use super::*;
     use crate::client::error::Class;
@@ -122,10 +120,7 @@ mod tests {
         ];
         for (error, tried, expected) in cases {
             let error = error.with_servers(&settings, &tried);
-            assert_eq!(
-                walpost_core::diagnostics::code::split(&chain(&error)),
-                (Some("postgres_unreachable"), expected)
-            );
+            assert_eq!(error.to_string(), format!("[postgres_unreachable] {expected}"));
             assert_eq!(error.class(), Class::Transient, "{error}");
         }
     }

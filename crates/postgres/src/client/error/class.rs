@@ -4,23 +4,10 @@
 
 use std::sync::OnceLock;
 
-use walpost_core::problem::hint::command;
+use walpost_core::problem::hint::Hint;
 
 use super::{Error, Phase, ServerError};
 
-/// Returns [`Class::NeedsOperator`] with a formatted remedy, which suggests a command. The released variant needs a
-/// static text, and the caller's configuration file stays the same for the whole process.
-macro_rules! needs_operator {
-    ($($format:tt)+) => {{
-        static REMEDY: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| format!($($format)+));
-        $crate::client::error::Class::NeedsOperator(&REMEDY)
-    }};
-}
-
-pub(crate) use needs_operator;
-
-const CHECK_TLS: &str = "correct sslmode, sslrootcert, sslcert and sslkey under [source] or in its url, or the \
-     server's certificate. For a private CA, sslrootcert must name that CA's file";
 const USE_SCRAM: &str = "give the role a SCRAM password (SET password_encryption = 'scram-sha-256', then \
      ALTER ROLE … PASSWORD …), and use scram-sha-256 in pg_hba.conf";
 const ENABLE_BINDING: &str = "channel binding needs TLS with a certificate signed with SHA-256 or SHA-384 (not RSA-PSS \
@@ -42,21 +29,6 @@ const CHECK_GOOGLE_IAM: &str = "check that the user in source.url is the account
 const GIVE_GOOGLE_CREDENTIALS: &str = "see `walpost man --read google` for the credentials that Cloud SQL accepts";
 const CHECK_COMMAND: &str = "run source.password_command by hand as walpost's user; it must print only the password";
 const CHECK_METHOD: &str = "change the method in pg_hba.conf, or allow it in require_auth or PGREQUIREAUTH";
-/// The remedies of all errors that prevent a login.
-const LOGIN_REMEDIES: [&str; 12] = [
-    CHECK_PASSWORD,
-    CHECK_IAM,
-    GIVE_CREDENTIALS,
-    CHECK_GOOGLE_IAM,
-    GIVE_GOOGLE_CREDENTIALS,
-    CHECK_TLS,
-    USE_SCRAM,
-    ENABLE_BINDING,
-    SET_PASSWORD,
-    CHECK_LOGIN,
-    CHECK_COMMAND,
-    CHECK_METHOD,
-];
 
 /// How the caller should handle an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -67,8 +39,8 @@ pub enum Class {
     ShuttingDown,
     /// Another session holds the slot. Wait, because it may be another instance or this relay's own stale session.
     SlotBusy,
-    /// The error persists until an operator takes the step that the message describes.
-    NeedsOperator(&'static str),
+    /// The error persists until an operator takes the step in its hint.
+    NeedsOperator,
     /// The server cannot decode or convert a transaction. It fails the same way on every attempt and never sends
     /// anything after that transaction. The remedy depends on the stream position, so the caller supplies it.
     Undecodable,
@@ -80,37 +52,74 @@ impl Class {
     /// Returns whether a retry can help.
     #[must_use]
     pub fn is_retried(self) -> bool {
-        !matches!(self, Self::NeedsOperator(_) | Self::Undecodable)
+        !matches!(self, Self::NeedsOperator | Self::Undecodable)
     }
+}
 
-    /// Returns whether TLS or authentication failed. Such a failure can be temporary while credentials are rotated.
-    #[must_use]
-    pub fn is_login_failure(self) -> bool {
-        matches!(self, Self::NeedsOperator(remedy) if LOGIN_REMEDIES.contains(&remedy))
+/// The class of an error, and the operator's next step if the error needs one.
+pub(super) struct Diagnosis {
+    class: Class,
+    pub(super) hint: Hint,
+}
+
+impl From<Class> for Diagnosis {
+    fn from(class: Class) -> Self {
+        Self { class, hint: Hint::default() }
     }
+}
+
+fn needs_operator(hint: impl Into<Hint>) -> Diagnosis {
+    Diagnosis { class: Class::NeedsOperator, hint: hint.into() }
 }
 
 impl Error {
     /// Classifies the error as retryable or as needing an operator.
     #[must_use]
     pub fn class(&self) -> Class {
+        self.diagnosis().class
+    }
+
+    /// Returns whether the error persists until an operator takes the step in its hint.
+    #[must_use]
+    pub fn needs_operator(&self) -> bool {
+        self.class() == Class::NeedsOperator
+    }
+
+    /// Returns whether TLS or authentication failed. Such a failure can be temporary while credentials are rotated.
+    #[must_use]
+    pub fn is_login_failure(&self) -> bool {
+        match self {
+            Self::Tls(_)
+            | Self::Authentication { .. }
+            | Self::NoChannelBinding
+            | Self::NoPassword
+            | Self::LoginToken { .. }
+            | Self::PasswordCommand { .. }
+            | Self::MethodNotAllowed { .. } => true,
+            // invalid authorization specification
+            _ => self.sqlstate().is_some_and(|sqlstate| sqlstate.starts_with("28")),
+        }
+    }
+
+    pub(super) fn diagnosis(&self) -> Diagnosis {
         match self {
             Self::Unreachable { .. } | Self::Connection { .. } | Self::Deadline { .. } | Self::Ended => {
-                Class::Transient
+                Class::Transient.into()
             }
             Self::Server { phase, error } => classify(*phase, error),
-            Self::Tls { .. } => Class::NeedsOperator(CHECK_TLS),
-            Self::Authentication { .. } => Class::NeedsOperator(USE_SCRAM),
-            Self::NoChannelBinding => Class::NeedsOperator(ENABLE_BINDING),
-            Self::NoPassword => Class::NeedsOperator(SET_PASSWORD),
+            // Its problem has the next step.
+            Self::Tls(_) => Class::NeedsOperator.into(),
+            Self::Authentication { .. } => needs_operator(USE_SCRAM),
+            Self::NoChannelBinding => needs_operator(ENABLE_BINDING),
+            Self::NoPassword => needs_operator(SET_PASSWORD),
             Self::LoginToken { .. } => match TOKEN_CLOUD.get() {
-                Some(Cloud::Google) => Class::NeedsOperator(GIVE_GOOGLE_CREDENTIALS),
-                Some(Cloud::Aws) | None => Class::NeedsOperator(GIVE_CREDENTIALS),
+                Some(Cloud::Google) => needs_operator(GIVE_GOOGLE_CREDENTIALS),
+                Some(Cloud::Aws) | None => needs_operator(GIVE_CREDENTIALS),
             },
-            Self::PasswordCommand { .. } => Class::NeedsOperator(CHECK_COMMAND),
-            Self::MethodNotAllowed { .. } => Class::NeedsOperator(CHECK_METHOD),
-            Self::SharedBackend { .. } => Class::NeedsOperator(CONNECT_DIRECTLY),
-            Self::Protocol { .. } | Self::Unexpected { .. } => Class::Unforeseen,
+            Self::PasswordCommand { .. } => needs_operator(CHECK_COMMAND),
+            Self::MethodNotAllowed { .. } => needs_operator(CHECK_METHOD),
+            Self::SharedBackend { .. } => needs_operator(CONNECT_DIRECTLY),
+            Self::Protocol { .. } | Self::Unexpected { .. } => Class::Unforeseen.into(),
         }
     }
 }
@@ -139,75 +148,90 @@ fn token_remedy() -> Option<&'static str> {
     }
 }
 
+/// Returns the next step after `insufficient_privilege`.
+fn missing_privilege(phase: Phase, error: &ServerError) -> Hint {
+    if error.message.contains("for database") {
+        Hint::new("as the database's owner, grant the role that privilege; to log in, it needs CONNECT")
+    } else if error.message.contains("must be owner") {
+        Hint::new("run this command with the owner's URL in WALPOST_SOURCE__URL")
+    } else if matches!(phase, Phase::Connecting | Phase::Starting) {
+        Hint::new("give the role the attribute REPLICATION")
+    } else {
+        Hint::new(
+            "use the relay's role, or have the owner grant that privilege. Only if this is the relay's own role, \
+                   run: ",
+        )
+        .walpost("init --grant-to ROLE")
+    }
+}
+
 /// Classifies an SQLSTATE (Appendix A of PostgreSQL's manual) by its full code, or else by its two-character class.
-fn classify(phase: Phase, error: &ServerError) -> Class {
-    let Some(sqlstate) = error.sqlstate.as_deref() else { return Class::Unforeseen };
+fn classify(phase: Phase, error: &ServerError) -> Diagnosis {
+    let Some(sqlstate) = error.sqlstate.as_deref() else { return Class::Unforeseen.into() };
     if phase == Phase::Streaming && is_data_error(sqlstate, &error.message) {
-        return Class::Undecodable;
+        return Class::Undecodable.into();
     }
     match sqlstate {
         // admin_shutdown, crash_shutdown, cannot_connect_now
-        "57P01" | "57P02" | "57P03" => Class::ShuttingDown,
+        "57P01" | "57P02" | "57P03" => Class::ShuttingDown.into(),
         "28P01" | "28000"
             if let Some(remedy) = token_remedy()
                 && !error.message.contains("pg_hba.conf") =>
         {
-            Class::NeedsOperator(remedy)
+            needs_operator(remedy)
         }
-        "28P01" => Class::NeedsOperator(CHECK_PASSWORD),
-        "55006" if phase == Phase::Query => Class::Transient,
-        "55006" => Class::SlotBusy,
-        "55000" if error.message.contains("wal_level") => Class::NeedsOperator(
-            "set wal_level = logical and restart PostgreSQL, or use poll mode: walpost config new --poll --layout debezium --url URL",
+        "28P01" => needs_operator(CHECK_PASSWORD),
+        "55006" if phase == Phase::Query => Class::Transient.into(),
+        "55006" => Class::SlotBusy.into(),
+        "55000" if error.message.contains("wal_level") => needs_operator(
+            Hint::new("set wal_level = logical and restart PostgreSQL, or use poll mode: ")
+                .shell("walpost config new --poll --layout debezium --url URL"),
         ),
         // The database has ALLOW_CONNECTIONS false, usually for maintenance.
-        "55000" if phase == Phase::Connecting || error.message.contains("accepting connections") => Class::Transient,
-        "55000" if phase == Phase::Query => Class::NeedsOperator("correct what the server's message names"),
-        "55000" => needs_operator!("the slot is invalidated; to recover its events, run: {}", command("repair")),
+        "55000" if phase == Phase::Connecting || error.message.contains("accepting connections") => {
+            Class::Transient.into()
+        }
+        "55000" if phase == Phase::Query => needs_operator("correct what the server's message names"),
+        "55000" => needs_operator(Hint::new("the slot is invalidated; to recover its events, run: ").walpost("repair")),
         // A command that decodes a copy of the slot gets the same error from a query.
-        "42704" if phase == Phase::Streaming || error.message.starts_with("publication ") => needs_operator!(
-            "the publication is missing at the stream's position, so the slot cannot be read any further: recreate the \
-             publication if it does not exist ({} prints the SQL), then, with a TIME before it was dropped, run: {}; \
-             to reset a development database instead, run: {}",
-            command("status"),
-            command("repair --fill --since TIME"),
-            command("remove --accept-loss --yes")
+        "42704" if phase == Phase::Streaming || error.message.starts_with("publication ") => needs_operator(
+            Hint::new(
+                "the publication is missing at the stream's position, so the slot cannot be read any further: \
+                 recreate the publication if it does not exist (",
+            )
+            .walpost("status")
+            .text(" prints the SQL), then, with a TIME before it was dropped, run: ")
+            .walpost("repair --fill --since TIME")
+            .text("; to reset a development database instead, run: ")
+            .walpost("remove --accept-loss --yes"),
         ),
-        "42704" => needs_operator!("the slot or publication is missing: run {}", command("init")),
-        "42710" => needs_operator!("the object already exists: run {} again, which reuses it", command("init")),
-        "42501" if error.message.contains("for database") => {
-            Class::NeedsOperator("as the database's owner, grant the role that privilege; to log in, it needs CONNECT")
+        "42704" => needs_operator(Hint::new("the slot or publication is missing: run ").walpost("init")),
+        "42710" => {
+            needs_operator(Hint::new("the object already exists: run ").walpost("init").text(" again, which reuses it"))
         }
         // walpost's own SQL raises it, with a hint.
-        "WP001" => Class::NeedsOperator("then run this command again"),
-        "42501" if error.message.contains("must be owner") => {
-            Class::NeedsOperator("run this command with the owner's URL in WALPOST_SOURCE__URL")
+        "WP001" => needs_operator("then run this command again"),
+        "42501" => needs_operator(missing_privilege(phase, error)),
+        "42P01" | "42703" | "3F000" => needs_operator(Hint::new("a table or column is missing: run ").walpost("init")),
+        "3D000" => needs_operator("the database does not exist: correct source.url"),
+        "58P01" => {
+            needs_operator(Hint::new("the WAL that the slot needs is gone; to recover, run: ").walpost("repair"))
         }
-        "42501" if matches!(phase, Phase::Connecting | Phase::Starting) => {
-            Class::NeedsOperator("give the role the attribute REPLICATION")
-        }
-        "42501" => needs_operator!(
-            "use the relay's role, or have the owner grant that privilege. Only if this is the relay's own role, run: {}",
-            command("init --grant-to ROLE")
-        ),
-        "42P01" | "42703" | "3F000" => needs_operator!("a table or column is missing: run {}", command("init")),
-        "3D000" => Class::NeedsOperator("the database does not exist: correct source.url"),
-        "58P01" => needs_operator!("the WAL that the slot needs is gone; to recover, run: {}", command("repair")),
-        "0A000" => Class::NeedsOperator(
+        "0A000" => needs_operator(
             "this server lacks a required feature: connect to a primary that runs PostgreSQL 14 or later",
         ),
-        "22023" => Class::NeedsOperator(
-            "the server rejected a parameter: correct the options in source.url and the publication",
-        ),
-        _ if error.is_refusal_of_options() => Class::NeedsOperator(POOLER),
+        "22023" => {
+            needs_operator("the server rejected a parameter: correct the options in source.url and the publication")
+        }
+        _ if error.is_refusal_of_options() => needs_operator(POOLER),
         // Only a pooler gives a session another's prepared statements, or sends a replication command as SQL.
-        "42P05" | "26000" => Class::NeedsOperator(POOLER),
-        "42601" if error.message.contains("IDENTIFY_SYSTEM") => Class::NeedsOperator(POOLER),
+        "42P05" | "26000" => needs_operator(POOLER),
+        "42601" if error.message.contains("IDENTIFY_SYSTEM") => needs_operator(POOLER),
         // idle_session_timeout, statement_timeout or cancel, serialization failure, deadlock, lock_timeout, read-only
         // after a failover
-        "57P05" | "57014" | "40001" | "40P01" | "55P03" | "25006" => Class::Transient,
+        "57P05" | "57014" | "40001" | "40P01" | "55P03" | "25006" => Class::Transient.into(),
         // idle_in_transaction_session_timeout and transaction_timeout end the session, like a lost connection.
-        "25P03" | "25P04" => Class::Transient,
+        "25P03" | "25P04" => Class::Transient.into(),
         _ => classify_by_class(sqlstate.get(..2).unwrap_or_default()),
     }
 }
@@ -223,13 +247,13 @@ fn is_data_error(sqlstate: &str, message: &str) -> bool {
     sqlstate.starts_with("22") || sqlstate.starts_with("54") || is_too_large
 }
 
-fn classify_by_class(class: &str) -> Class {
+fn classify_by_class(class: &str) -> Diagnosis {
     match class {
         // connection exception, insufficient resources, system error (I/O)
-        "08" | "53" | "58" => Class::Transient,
-        "28" => Class::NeedsOperator(CHECK_LOGIN),
-        "42" => Class::NeedsOperator("the server's log has the statement that it rejected"),
-        _ => Class::Unforeseen,
+        "08" | "53" | "58" => Class::Transient.into(),
+        "28" => needs_operator(CHECK_LOGIN),
+        "42" => needs_operator("the server's log has the statement that it rejected"),
+        _ => Class::Unforeseen.into(),
     }
 }
 
@@ -245,7 +269,7 @@ mod tests {
         {
             let error = server(Phase::Streaming, &format!("m (SQLSTATE {sqlstate})"));
             assert_eq!(error.class(), Class::Transient, "{sqlstate}");
-            assert_eq!(error.remedy(), None);
+            assert!(error.problem().hint.is_empty(), "{error}");
         }
     }
 
@@ -281,8 +305,9 @@ mod tests {
             (Phase::Starting, "publication_names (SQLSTATE 22023)", "publication"),
             (Phase::Connecting, "unsupported startup parameter: options (SQLSTATE 08P01)", "pooler"),
         ] {
-            let remedy = server(phase, text).remedy().unwrap_or_else(|| panic!("{text}"));
-            assert!(remedy.contains(part), "{text}: {remedy}");
+            let error = server(phase, text);
+            assert!(error.needs_operator() && error.problem().hint.to_string().contains(part), "{error}");
+            assert_eq!(error.is_login_failure(), text.contains("SQLSTATE 28"), "{error}");
         }
     }
 

@@ -23,19 +23,19 @@ impl Error {
         if let Some(Self::MethodNotAllowed { method }) = inner.downcast_ref() {
             return Some(Self::MethodNotAllowed { method });
         }
-        tls_rejection(inner.downcast_ref()?).map(|reason| Self::Tls { reason })
+        tls_rejection(inner.downcast_ref()?).map(Self::tls)
     }
 
     /// Converts an error from `pgwire-replication`.
     pub(crate) fn from_replication(error: PgWireError, phase: Phase) -> Self {
         match error {
-            PgWireError::Io(source) if is_alert(&source.to_string()) => Self::Tls { reason: source.to_string() },
+            PgWireError::Io(source) if is_alert(&source.to_string()) => Self::tls(source),
             PgWireError::Io(source) => Self::Connection { phase, source: Box::new(source) },
             PgWireError::Server(text) => Self::Server { phase, error: ServerError::from_text(&text) },
             PgWireError::Auth(reason) => Self::Authentication { reason },
             // A network failure during the handshake does not mean that a certificate was rejected.
             PgWireError::Tls(reason) if is_network_text(&reason) => Self::Connection { phase, source: reason.into() },
-            PgWireError::Tls(reason) => Self::Tls { reason },
+            PgWireError::Tls(reason) => Self::tls(reason),
             PgWireError::Internal(reason) | PgWireError::Task(reason) if reason.contains("already joined") => {
                 Self::Ended
             }

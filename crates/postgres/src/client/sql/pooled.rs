@@ -284,8 +284,8 @@ impl Session {
         if self.peer == Peer::OtherPooler {
             return self.execute_bare(statement).await;
         }
-        let inherited = "SELECT name FROM pg_settings \
-                         WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout') AND reset_val <> '0'";
+        let inherited = "SELECT name FROM pg_settings WHERE name IN ('statement_timeout', 'lock_timeout', \
+                         'transaction_timeout') AND reset_val <> '0'";
         let inherited = self.text_rows(inherited).await?;
         let mut set = String::new();
         let mut reset = "RESET client_connection_check_interval".to_owned();

@@ -11,12 +11,13 @@ use openssl::x509::store::{X509Lookup, X509StoreBuilderRef};
 use openssl::x509::verify::X509VerifyFlags;
 
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 
 use super::internal;
 use crate::client::connection::TlsMode;
 use crate::client::connection::tls_options::{Files, Roots, TlsOptions};
-use crate::client::error::Error;
 use crate::client::error::libraries::openssl_reasons;
+use crate::client::error::{Error, tls_failed};
 use crate::client::warnings;
 
 /// Mozilla's root certificates.
@@ -39,11 +40,17 @@ pub(super) fn build(files: &Files, options: &TlsOptions) -> Result<SslContext, E
         chain.next().map_or(Ok(()), |own| context.set_certificate(&own)).map_err(internal)?;
         chain.try_for_each(|issuer| context.add_extra_chain_cert(issuer)).map_err(internal)?;
         let key = private_key(key, options)?;
-        context.set_private_key(&key).and_then(|()| context.check_private_key()).map_err(|stack| Error::Tls {
-            reason: format!("[tls_key_mismatch] sslcert and sslkey do not match: {}", openssl_reasons(&stack)),
+        context.set_private_key(&key).and_then(|()| context.check_private_key()).map_err(|stack| {
+            let mismatch = Problem::new(codes::TLS_KEY_MISMATCH, "sslcert and sslkey do not match");
+            unusable(mismatch.cause(openssl_reasons(&stack)))
         })?;
     }
     Ok(context.build())
+}
+
+/// Returns the error for a certificate or a key that cannot be used.
+fn unusable(cause: Problem) -> Error {
+    Error::Tls(tls_failed().because(cause).into())
 }
 
 fn add_roots(store: &mut X509StoreBuilderRef, files: &Files) -> Result<(), Error> {
@@ -65,22 +72,20 @@ fn add_roots(store: &mut X509StoreBuilderRef, files: &Files) -> Result<(), Error
             match found.cert_file {
                 Some(path) => certificates(&path)?,
                 None if has_directory => Vec::new(),
-                None => bundled_roots("this system has no trust store; install ca-certificates or set SSL_CERT_FILE"),
+                None => bundled_roots("this system has no trust store", "install ca-certificates or set SSL_CERT_FILE"),
             }
         }
         Roots::Unset if files.mode == TlsMode::VerifyFull => {
-            bundled_roots("psql would refuse to connect; set sslrootcert to the CA's file or to \"system\"")
+            bundled_roots("psql would refuse to connect", "set sslrootcert to the CA's file or to \"system\"")
         }
         Roots::Unset => Vec::new(),
     };
     roots.into_iter().try_for_each(|root| store.add_cert(root)).map_err(internal)
 }
 
-fn bundled_roots(advice: &str) -> Vec<X509> {
-    warnings::weak_setting(
-        codes::TLS_BUNDLED_ROOTS,
-        &format!("no root certificate found, so walpost trusts Mozilla's list: {advice}"),
-    );
+fn bundled_roots(cause: &str, hint: &str) -> Vec<X509> {
+    let what = "no root certificate found, so walpost trusts Mozilla's list";
+    warnings::weak_setting(Problem::new(codes::TLS_BUNDLED_ROOTS, what).cause(cause).hint(hint));
     BUNDLED_ROOTS.clone()
 }
 
@@ -98,7 +103,8 @@ fn add_revocation_lists(store: &mut X509StoreBuilderRef, files: &Files, options:
         return Ok(());
     }
     if !files.mode.verifies() {
-        return Err(Error::Tls { reason: "a revocation list needs its CA; set sslrootcert too".to_owned() });
+        let problem = tls_failed().cause("a revocation list needs its CA").hint("set sslrootcert too");
+        return Err(Error::Tls(problem.into()));
     }
     if let Some(path) = &files.crl {
         let lookup = store.add_lookup(X509Lookup::file()).map_err(internal)?;
@@ -106,35 +112,31 @@ fn add_revocation_lists(store: &mut X509StoreBuilderRef, files: &Files, options:
         let is_loaded =
             path.to_str().is_some() && path.is_file() && lookup.load_crl_file(path, SslFiletype::PEM).is_ok();
         if !is_loaded {
-            let reason = format!("{} is not a readable PEM file with a CRL; correct or remove sslcrl", path.display());
-            return Err(Error::Tls { reason });
+            let cause = format!("{} is not a readable PEM file with a CRL", path.display());
+            return Err(Error::Tls(tls_failed().cause(cause).hint("correct or remove sslcrl").into()));
         }
     }
     if let Some(path) = &options.crl_directory
         && !add_directory(store, path)?
     {
-        return Err(Error::Tls { reason: format!("sslcrldir {} is not a directory", path.display()) });
+        return Err(Error::tls(format!("sslcrldir {} is not a directory", path.display())));
     }
     store.set_flags(X509VerifyFlags::CRL_CHECK | X509VerifyFlags::CRL_CHECK_ALL).map_err(internal)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
     crate::client::text_file::read_pem_or_der(path)
-        .map_err(|error| Error::Tls { reason: format!("cannot read {}: {error}", path.display()) })
+        .map_err(|error| Error::tls(format!("cannot read {}: {error}", path.display())))
 }
 
 fn certificates(path: &Path) -> Result<Vec<X509>, Error> {
-    let certificates = X509::stack_from_pem(&read(path)?).map_err(|stack| Error::Tls {
-        reason: format!(
-            "[tls_certificate_unreadable] {} contains no readable certificate: {}",
-            path.display(),
-            openssl_reasons(&stack)
-        ),
+    let certificates = X509::stack_from_pem(&read(path)?).map_err(|stack| {
+        let what = format!("{} contains no readable certificate", path.display());
+        unusable(Problem::new(codes::TLS_CERTIFICATE_UNREADABLE, what).cause(openssl_reasons(&stack)))
     })?;
     if certificates.is_empty() {
-        return Err(Error::Tls {
-            reason: format!("[tls_certificate_unreadable] {} contains no certificate in PEM format", path.display()),
-        });
+        let what = format!("{} contains no certificate in PEM format", path.display());
+        return Err(unusable(Problem::new(codes::TLS_CERTIFICATE_UNREADABLE, what)));
     }
     Ok(certificates)
 }
@@ -144,8 +146,8 @@ fn private_key(path: &Path, options: &TlsOptions) -> Result<PKey<Private>, Error
     let bytes = read(path)?;
     // libpq lets the group read a key that root owns.
     if path.metadata().is_ok_and(|file| file.mode() & if file.uid() == 0 { 0o037 } else { 0o077 } != 0) {
-        let message = format!("other users can access the key {}, which psql refuses; set mode 0600", path.display());
-        warnings::weak_setting(codes::TLS_KEY_PERMISSIONS, &message);
+        let what = format!("other users can access the key {}, which psql refuses", path.display());
+        warnings::weak_setting(Problem::new(codes::TLS_KEY_PERMISSIONS, what).hint("set mode 0600"));
     }
     // Without a callback, OpenSSL prompts for the password on the terminal.
     let password = options.key_password.as_ref().map_or(&[][..], |secret| secret.0.as_bytes());
@@ -153,10 +155,8 @@ fn private_key(path: &Path, options: &TlsOptions) -> Result<PKey<Private>, Error
     PKey::private_key_from_pem_callback(&bytes, supply)
         .or_else(|_| PKey::private_key_from_der(&bytes))
         .or_else(|_| PKey::private_key_from_pkcs8_callback(&bytes, supply))
-        .map_err(|_| Error::Tls {
-            reason: format!(
-                "[tls_key_unreadable] {} contains no readable key; an encrypted key needs the right sslpassword",
-                path.display()
-            ),
+        .map_err(|_| {
+            let what = format!("{} contains no readable key", path.display());
+            unusable(Problem::new(codes::TLS_KEY_UNREADABLE, what).hint("an encrypted key needs the right sslpassword"))
         })
 }

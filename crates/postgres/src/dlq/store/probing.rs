@@ -6,7 +6,7 @@ use walpost_core::dlq::DeadLetterId;
 use walpost_core::dlq::deferral::{Deferral, SEPARATOR};
 use walpost_core::time::Moment;
 
-use super::{DlqTable, reason};
+use super::{DlqTable, cause_for_probes};
 use crate::dlq::Error;
 use crate::dlq::row::field;
 use crate::dlq::statements::{Blocking, IS_DEFERRED, IS_OPEN};
@@ -42,9 +42,9 @@ impl DlqTable {
             self.deferral.is_active |= !routes.is_empty();
         }
         for route in &routes {
-            let reason = reason(route)?;
+            let cause = cause_for_probes(route)?;
             for id in field::<Vec<i64>>(route, "ids")? {
-                self.probes.add(DeadLetterId(id), &reason);
+                self.probes.add(DeadLetterId(id), &cause);
             }
         }
         Ok(())

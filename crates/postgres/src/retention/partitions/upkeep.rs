@@ -96,7 +96,8 @@ pub async fn upcoming(session: &Session, table: &TableName) -> Result<Upcoming, 
     for day in days {
         let start = format!("timestamptz '{day} 00:00Z'");
         let has_rows = format!(
-            "SELECT EXISTS (SELECT FROM {outbox} WHERE created_at >= {start} AND created_at < {start} + interval '24 hours')"
+            "SELECT EXISTS (SELECT FROM {outbox} WHERE created_at >= {start} AND created_at < {start} + \
+                     interval '24 hours')"
         );
         if !field::<bool>(&session.query_one(&has_rows, &[]).await?, 0)? {
             return Ok(Upcoming::Missing);

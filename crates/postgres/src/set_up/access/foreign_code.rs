@@ -7,7 +7,7 @@ use std::fmt;
 
 use tokio_postgres::Row;
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;

@@ -8,7 +8,7 @@ mod numbering;
 
 use walpost_core::codes;
 use walpost_core::codes::Code;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
@@ -130,11 +131,10 @@ impl<'a> Planner<'a> {
             let description = format!("lets the role \"{name}\" read the WAL");
             self.add(Step::new(Action::Alter, Object::Role(name.clone()), description, &replication).optional());
         } else {
-            let message = format!(
-                "[role_lacks_replication] the role \"{name}\" lacks the REPLICATION attribute; on a managed service, \
-                 grant it the provider's replication role instead"
-            );
-            self.plan.differences.push(Difference { message, sql: Some(replication), change: None });
+            let what = format!("the role \"{name}\" lacks the REPLICATION attribute");
+            let problem = Problem::new(codes::ROLE_LACKS_REPLICATION, what)
+                .hint("on a managed service, grant it the provider's replication role instead");
+            self.plan.differences.push(Difference { problem, sql: Some(replication), change: None });
         }
     }
 

@@ -1,6 +1,7 @@
 //! Plans the publications, and the records of the outboxes in them.
 
 use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
@@ -73,9 +74,9 @@ impl Planner<'_> {
         let sql = publication_sql::create_for_all_tables(name);
         self.add(Step::new(Action::Create, Object::Publication(name.to_owned()), description, &sql));
         if !self.facts.role.is_superuser {
-            let message = "[publication_all_tables] creating a publication FOR ALL TABLES needs a superuser, or the \
-                           administrator role of a managed service";
-            self.differ(message.to_owned(), None);
+            let what = "creating a publication FOR ALL TABLES needs a superuser, or the administrator role of a \
+                        managed service";
+            self.differ(Problem::new(codes::PUBLICATION_ALL_TABLES, what), None);
         }
     }
 
@@ -85,12 +86,12 @@ impl Planner<'_> {
         self.add(Step::new(Action::Alter, Object::Publication(name.to_owned()), description, &sql));
         let Some(owner) = self.facts.owners.as_ref().and_then(|owners| owners.publications.get(name)) else { return };
         if let Some(table) = tables.iter().find(|table| self.ownership.service_of(table) != Some(owner)) {
-            let message = format!(
-                "{} the role \"{owner}\" owns the publication \"{name}\", so it can stop the events of {table}, which \
-                 belongs to another role",
-                codes::PUBLICATION_OF_OTHER_ROLE
+            let what = format!(
+                "the role \"{owner}\" owns the publication \"{name}\", so it can stop the events of {table}, \
+                         which belongs to another role"
             );
-            self.differ(message, Some(format!("ALTER PUBLICATION {} OWNER TO CURRENT_USER", quote_identifier(name))));
+            let sql = format!("ALTER PUBLICATION {} OWNER TO CURRENT_USER", quote_identifier(name));
+            self.differ(Problem::new(codes::PUBLICATION_OF_OTHER_ROLE, what), Some(sql));
         }
     }
 
@@ -112,8 +113,8 @@ impl Planner<'_> {
         let name = &publication.name;
         if publication.all_tables && !wal.needs_all_tables {
             let sql = publication_sql::recreate(name, &Vec::from_iter(&wal.outboxes));
-            let message = format!("{} {}", codes::PUBLICATION_ALL_TABLES, publication_sql::ALL_TABLES_COST);
-            self.suggest(message, sql, PublicationChange::OnlyOutboxes);
+            let problem = Problem::new(codes::PUBLICATION_ALL_TABLES, publication_sql::ALL_TABLES_COST);
+            self.suggest(problem, sql, PublicationChange::OnlyOutboxes);
         }
         if !publication.inserts {
             let message = format!("the publication \"{name}\" does not publish inserts");
@@ -124,20 +125,24 @@ impl Planner<'_> {
                 Hint::new("run: ").sql(publication.publish_inserts_sql()),
             ));
         } else if publication.updates || publication.deletes || publication.truncates {
-            let message = format!(
-                "[publication_extra_operations] the publication \"{name}\" publishes more than inserts, which adds \
-                 server load although walpost uses only inserts"
+            let what = format!(
+                "the publication \"{name}\" publishes more than inserts, which adds server load although \
+                         walpost uses only inserts"
             );
             let sql = format!("ALTER PUBLICATION {} SET (publish = 'insert')", quote_identifier(name));
-            self.suggest(message, sql, PublicationChange::OnlyInserts);
+            self.suggest(Problem::new(codes::PUBLICATION_EXTRA_OPERATIONS, what), sql, PublicationChange::OnlyInserts);
         }
         let mut tables = self.facts.outboxes.iter().filter_map(|outbox| outbox.found.as_ref());
         if !publication.via_root && tables.any(|table| table.kind == 'p') {
-            let message = format!(
-                "[publication_by_partition] the publication \"{name}\" sends rows under the names of the partitions, \
-                 so walpost would skip the rows of a partitioned outbox"
+            let what = format!(
+                "the publication \"{name}\" sends rows under the names of the partitions, so walpost would \
+                         skip the rows of a partitioned outbox"
             );
-            self.suggest(message, publication.publish_via_root_sql(), PublicationChange::ViaRoot);
+            self.suggest(
+                Problem::new(codes::PUBLICATION_BY_PARTITION, what),
+                publication.publish_via_root_sql(),
+                PublicationChange::ViaRoot,
+            );
         }
         let creates_partitions = wal.is_partitioned && self.facts.outboxes.iter().any(|outbox| outbox.found.is_none());
         if creates_partitions && !publication.via_root && wal.publications.first() == Some(name) {
@@ -150,9 +155,8 @@ impl Planner<'_> {
             !publication.all_tables && publication.members.iter().any(|table| !wal.outboxes.contains(table));
         // Another relay, or this one's other instances, may need them, so there is no statement that removes them.
         if has_others && !self.has_unlisted_outbox(wal) {
-            let message =
-                format!("[publication_extra_tables] this relay ignores some tables of the publication \"{name}\"");
-            self.differ(message, None);
+            let what = format!("this relay ignores some tables of the publication \"{name}\"");
+            self.differ(Problem::new(codes::PUBLICATION_EXTRA_TABLES, what), None);
         }
     }
 
@@ -162,12 +166,12 @@ impl Planner<'_> {
         self.facts.recorded.iter().any(|table| outbox::of_table(&records.outboxes, table).is_none())
     }
 
-    fn differ(&mut self, message: String, sql: Option<String>) {
-        self.plan.differences.push(Difference { message, sql, change: None });
+    fn differ(&mut self, problem: Problem, sql: Option<String>) {
+        self.plan.differences.push(Difference { problem, sql, change: None });
     }
 
-    fn suggest(&mut self, message: String, sql: String, change: PublicationChange) {
-        self.plan.differences.push(Difference { message, sql: Some(sql), change: Some(change) });
+    fn suggest(&mut self, problem: Problem, sql: String, change: PublicationChange) {
+        self.plan.differences.push(Difference { problem, sql: Some(sql), change: Some(change) });
     }
 
     /// Records the outboxes that have no record, in the transaction that adds them to the publication.

@@ -160,8 +160,8 @@ fn creates_tables_then_publication_then_slot() {
             "CREATE SCHEMA IF NOT EXISTS walpost",
             &sql_of(RelayTable::Checkpoint),
             &sql_of(RelayTable::DeadLetter),
-            "CREATE PUBLICATION \"Wal.Post\" FOR TABLE \"public\".\"Order.Outbox\", \"public\".\"outbox\" \
-             WITH (publish = 'insert', publish_via_partition_root = true)",
+            "CREATE PUBLICATION \"Wal.Post\" FOR TABLE \"public\".\"Order.Outbox\", \"public\".\"outbox\" WITH \
+             (publish = 'insert', publish_via_partition_root = true)",
             "SELECT pg_catalog.pg_create_logical_replication_slot('walpost', 'pgoutput')",
         ]
     );
@@ -318,8 +318,8 @@ fn adds_unpublished_outboxes_to_first_publication() {
     let facts = Facts { publications: vec![b], slot: None, ..fully_set_up() };
     assert_eq!(
         statements(&plan(&wanted, &facts))[..1],
-        ["CREATE PUBLICATION \"a\" FOR TABLE \"public\".\"Order.Outbox\" \
-          WITH (publish = 'insert', publish_via_partition_root = true)"]
+        ["CREATE PUBLICATION \"a\" FOR TABLE \"public\".\"Order.Outbox\" WITH (publish = 'insert', \
+          publish_via_partition_root = true)"]
     );
 }
 

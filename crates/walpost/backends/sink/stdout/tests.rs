@@ -137,7 +137,7 @@ async fn closed_pipe_fails_pending_and_later_records() {
         panic!("the record did not fail");
     };
     assert_eq!(failure.class, Class::Configuration);
-    assert!(failure.reason.contains("[output_closed]"), "{failure}");
+    assert!(failure.problem.to_string().contains("[output_closed]"), "{failure}");
     let refusal = sink.publish(Ticket(1), &record()).unwrap_err();
     assert_eq!(refusal, Refusal::Failed(failure.clone()));
     assert_eq!(sink.reset().await, Err(failure.clone()));
@@ -364,5 +364,5 @@ async fn other_write_errors_close_sink_with_cause() {
     publish(&mut sink, 0..1);
     let failure = deliveries(&mut sink, 1).await.remove(0).outcome.unwrap_err();
     assert_eq!(failure.class, Class::Configuration);
-    assert!(failure.reason.contains("no storage space"), "{failure}");
+    assert!(failure.problem.to_string().contains("no storage space"), "{failure}");
 }

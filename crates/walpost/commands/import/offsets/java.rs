@@ -3,6 +3,8 @@
 //! The parser follows the "Object Serialization Stream Protocol" and `HashMap.writeObject`. It supports nothing else:
 //! no other classes, exceptions or resets. It checks every length against the remaining input before reading.
 
+use walpost_core::problem::Problem;
+
 /// The entries of the map. `None` represents a Java null.
 pub(super) type Pairs = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
@@ -22,11 +24,11 @@ const SC_SERIALIZABLE: u8 = 0x02;
 ///
 /// # Errors
 /// The input is malformed. The message gives the problem and its byte offset.
-pub(super) fn parse(bytes: &[u8]) -> Result<Pairs, String> {
+pub(super) fn parse(bytes: &[u8]) -> Result<Pairs, Problem> {
     let mut stream = Stream { bytes, rest: bytes, handles: Vec::new() };
     stream.map().map_err(|problem| {
         let at = stream.bytes.len() - stream.rest.len();
-        format!("not a Kafka Connect offsets file: {problem} (at byte {at})")
+        super::invalid("not a Kafka Connect offsets file").cause(format!("{problem} (at byte {at})"))
     })
 }
 
@@ -232,7 +234,7 @@ pub(super) mod tests {
             }
         }
         for (bytes, word) in [(&b"{}"[..], "truncated"), (&[0u8; 64][..], "begin"), (&bytes[..20], "byte")] {
-            let error = parse(bytes).unwrap_err();
+            let error = parse(bytes).unwrap_err().to_string();
             assert!(error.contains(word), "{error}");
         }
     }

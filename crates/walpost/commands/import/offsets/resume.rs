@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::port::Source;
 use walpost_core::position::SettledRows;
+use walpost_core::problem::Problem;
 use walpost_core::protocol::frame::{Frame, XLogData};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::Message;
@@ -17,7 +19,7 @@ use walpost_postgres::wal::stream::Stream;
 use super::STATEMENT_TIMEOUT;
 use super::stored::Resume;
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 
 /// How long to wait for the next frame. The server decodes a large transaction completely before sending any of it.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -34,10 +36,8 @@ pub(super) struct Resumed {
 impl Resumed {
     /// Resumes at a transaction boundary: nothing after `position` has been published.
     pub(super) fn at(position: Lsn) -> Self {
-        let message =
-            "[import_position_exact] no events are lost, and none that Kafka Connect recorded as published will be \
-             duplicated"
-                .to_owned();
+        let what = "no events are lost, and none that Kafka Connect recorded as published will be duplicated";
+        let message = Problem::new(codes::IMPORT_POSITION_EXACT, what).to_string();
         Self { position, settled_rows: None, message }
     }
 }
@@ -61,15 +61,16 @@ pub(super) async fn find_position(
         match tokio::time::timeout(SILENCE_TIMEOUT, stream.next_frames(&mut frames)).await {
             Ok(received) => received?,
             Err(_) => {
-                let message = format!("the server sent nothing for {} s; try again", SILENCE_TIMEOUT.as_secs());
-                return Err(CommandError::with_message(Exit::SourceRefused, message));
+                let what = format!("the server sent nothing for {} s", SILENCE_TIMEOUT.as_secs());
+                let problem = Problem::new(codes::POSTGRES_REFUSED, what).hint("try again");
+                return Err(CommandError::refusal(problem));
             }
         }
         for frame in frames.drain(..) {
             match scanner.receive(&frame) {
                 Ok(Some(resumed)) => return Ok(resumed),
                 Ok(None) => {}
-                Err(reason) => return Err(CommandError::with_message(Exit::SourceRefused, reason)),
+                Err(problem) => return Err(CommandError::refusal(problem)),
             }
         }
     }
@@ -109,7 +110,7 @@ impl Scanner {
     }
 
     /// Processes a frame. Returns the resume position once it is known.
-    fn receive(&mut self, frame: &Frame) -> Result<Option<Resumed>, String> {
+    fn receive(&mut self, frame: &Frame) -> Result<Option<Resumed>, Problem> {
         match frame {
             Frame::Keepalive(keepalive) if self.open.is_none() && keepalive.wal_end >= self.flushed => {
                 Ok(Some(self.not_found()))
@@ -119,9 +120,10 @@ impl Scanner {
         }
     }
 
-    fn on_data(&mut self, data: &XLogData) -> Result<Option<Resumed>, String> {
-        let message =
-            Message::parse(&data.data).map_err(|error| format!("cannot decode the replication stream: {error}"))?;
+    fn on_data(&mut self, data: &XLogData) -> Result<Option<Resumed>, Problem> {
+        let message = Message::parse(&data.data).map_err(|error| {
+            Problem::new(codes::POSTGRES_REFUSED, "cannot decode the replication stream").cause(error)
+        })?;
         match message {
             Message::Begin(begin) => {
                 self.open = Some(OpenTransaction { commit_lsn: begin.final_lsn, ..OpenTransaction::default() });

@@ -1,8 +1,10 @@
 //! Parses offsets as Kafka Connect stores them: JSON values under keys of the form `["connector",{"server":"prefix"}]`.
 
 use serde_json::{Map, Value};
+use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
 
+use super::invalid;
 use super::java::Pairs;
 
 /// A stored offset of Debezium's PostgreSQL connector.
@@ -49,7 +51,7 @@ impl Resume {
 ///
 /// # Errors
 /// The offset is missing, ambiguous or malformed.
-pub(super) fn find(pairs: &Pairs, connector: &str, prefix: &str) -> Result<Offset, String> {
+pub(super) fn find(pairs: &Pairs, connector: &str, prefix: &str) -> Result<Offset, Problem> {
     let mut found = Vec::new();
     let mut seen = Vec::new();
     for (key, value) in pairs {
@@ -64,13 +66,13 @@ pub(super) fn find(pairs: &Pairs, connector: &str, prefix: &str) -> Result<Offse
     }
     match found.as_slice() {
         [(_, Some(value))] => Offset::parse(value),
-        [(name, None)] => Err(format!("the offset of connector {name:?} was reset")),
-        [] if seen.is_empty() => Err("found no offset of any Debezium connector".to_owned()),
-        [] => Err(format!(
+        [(name, None)] => Err(invalid(format!("the offset of connector {name:?} was reset"))),
+        [] if seen.is_empty() => Err(invalid("found no offset of any Debezium connector")),
+        [] => Err(invalid(format!(
             "found no offset for connector {connector:?} with topic.prefix {prefix:?}, only for {}",
             seen.join(", ")
-        )),
-        _ => Err(format!("found several offsets for connector {connector:?}")),
+        ))),
+        _ => Err(invalid(format!("found several offsets for connector {connector:?}"))),
     }
 }
 
@@ -92,10 +94,10 @@ fn unwrapped(value: &Value) -> &Value {
 }
 
 impl Offset {
-    fn parse(value: &[u8]) -> Result<Self, String> {
+    fn parse(value: &[u8]) -> Result<Self, Problem> {
         let value: Value =
-            serde_json::from_slice(value).map_err(|error| format!("the offset is not valid JSON: {error}"))?;
-        let members = unwrapped(&value).as_object().ok_or("the offset is not a JSON object")?;
+            serde_json::from_slice(value).map_err(|error| invalid("the offset is not valid JSON").cause(error))?;
+        let members = unwrapped(&value).as_object().ok_or_else(|| invalid("the offset is not a JSON object"))?;
         let snapshot = members.get("snapshot");
         Ok(Self {
             commit: lsn(members, "lsn_commit")?,
@@ -110,13 +112,13 @@ impl Offset {
     ///
     /// # Errors
     /// The offset does not give a reliable position.
-    pub(super) fn resume(&self) -> Result<Resume, String> {
+    pub(super) fn resume(&self) -> Result<Resume, Problem> {
         if self.is_of_snapshot {
-            return Err("the offset belongs to a snapshot, which precedes the slot's position".to_owned());
+            return Err(invalid("the offset belongs to a snapshot, which precedes the slot's position"));
         }
         let Some(commit) = self.commit else {
-            return Err("the offset has no lsn_commit: Debezium 1.4 or earlier wrote it, or nothing was streamed yet"
-                .to_owned());
+            let cause = "Debezium 1.4 or earlier wrote it, or nothing was streamed yet";
+            return Err(invalid("the offset has no lsn_commit").cause(cause));
         };
         let Some(row) = self.processed else { return Ok(Resume::At(commit)) };
         let is_between = match self.message.as_deref() {
@@ -132,7 +134,7 @@ impl Offset {
     }
 }
 
-fn lsn(members: &Map<String, Value>, name: &str) -> Result<Option<Lsn>, String> {
+fn lsn(members: &Map<String, Value>, name: &str) -> Result<Option<Lsn>, Problem> {
     match members.get(name) {
         None | Some(Value::Null) => Ok(None),
         Some(number) => {
@@ -140,7 +142,7 @@ fn lsn(members: &Map<String, Value>, name: &str) -> Result<Option<Lsn>, String> 
             lsn.filter(|lsn| *lsn > 0)
                 .map(Lsn::new)
                 .map(Some)
-                .ok_or_else(|| format!("the offset has an invalid {name}: {number}"))
+                .ok_or_else(|| invalid(format!("the offset has an invalid {name}")).cause(number))
         }
     }
 }
@@ -151,7 +153,7 @@ mod tests {
 
     const KEY: &[u8] = br#"["orders",{"server":"app"}]"#;
 
-    fn found(pairs: &[(&[u8], Option<&str>)], connector: &str, prefix: &str) -> Result<Offset, String> {
+    fn found(pairs: &[(&[u8], Option<&str>)], connector: &str, prefix: &str) -> Result<Offset, Problem> {
         let pairs: Pairs =
             pairs.iter().map(|(key, value)| (key.to_vec(), value.map(|value| value.as_bytes().to_vec()))).collect();
         find(&pairs, connector, prefix)
@@ -189,7 +191,7 @@ mod tests {
             (r#"{"lsn_proc":120}"#, "lsn_commit"),
         ] {
             let offset = found(&[(KEY, Some(value))], "orders", "app").unwrap();
-            assert!(offset.resume().unwrap_err().contains(word), "{value}");
+            assert!(offset.resume().unwrap_err().to_string().contains(word), "{value}");
         }
         for value in ["[]", "x", r#"{"lsn_commit":"7"}"#, r#"{"lsn_commit":0}"#] {
             assert!(found(&[(KEY, Some(value))], "orders", "app").is_err(), "{value}");
@@ -207,9 +209,9 @@ mod tests {
         for (pairs, word) in
             [(vec![], "no offset"), (vec![(KEY, None)], "reset"), (vec![(KEY, good), (KEY, good)], "several")]
         {
-            let error = found(&pairs, "orders", "app").unwrap_err();
+            let error = found(&pairs, "orders", "app").unwrap_err().to_string();
             assert!(error.contains(word), "{error}");
         }
-        assert!(found(&[(KEY, good)], "orders", "other").unwrap_err().contains("orders (app)"));
+        assert!(found(&[(KEY, good)], "orders", "other").unwrap_err().to_string().contains("orders (app)"));
     }
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use indicatif::HumanBytes;
 use tokio::time::{Instant, sleep};
-use walpost_core::diagnostics::failure::chain;
+
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::{inspect, table_costs};
 use walpost_postgres::client::sql;
@@ -14,10 +16,11 @@ use walpost_postgres::set_up::{Batch, Caller, Step};
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::commands::init::summary::Summary;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::setting_up::polled::Polled;
 use crate::operations::setting_up::wanted::Extras;
+use crate::output;
 
 /// How long one step waits for its lock in total.
 const WAIT_LIMIT: Duration = Duration::from_secs(300);
@@ -77,7 +80,7 @@ pub(super) async fn describe_size(polled: Polled<'_>, sql: &sql::Session, rewrit
         ),
         Ok(bytes) => format!("The table {table} takes {} with its indexes", HumanBytes(bytes)),
         // A hardened server can deny the function, and the step reports any other failure itself.
-        Err(error) => format!("The size of the table {table} is unknown: {}", chain(&error)),
+        Err(error) => format!("The size of the table {table} is unknown: {}", error.problem().without_hint()),
     }
 }
 
@@ -101,7 +104,8 @@ async fn apply_patiently(
                 if !has_given_way.get() {
                     return Err(explain(batch, error));
                 }
-                complain!("[init_gave_way] a migration is waiting for the table, so this step starts again after it");
+                let what = "a migration is waiting for the table, so this step starts again after it";
+                output::error_line(Problem::new(codes::INIT_GAVE_WAY, what).to_line());
                 sleep(PAUSE).await;
                 return Ok(false);
             }
@@ -140,7 +144,7 @@ async fn wait_for_blockers(sql: &sql::Session, batch: &Batch, deadline: Instant)
         true => "a moment in which the step can finish without delaying writers".to_owned(),
         false => format!("open transactions that use the table: {}", inspect::describe_processes(&pids)),
     };
-    complain!("[waiting_for_writers] waiting for {what}");
+    output::error_line(Problem::new(codes::WAITING_FOR_WRITERS, format!("waiting for {what}")).to_line());
     while Instant::now() < deadline {
         sleep(PAUSE).await;
         let current = batch.blockers(sql).await?;
@@ -149,21 +153,19 @@ async fn wait_for_blockers(sql: &sql::Session, batch: &Batch, deadline: Instant)
             return Ok(());
         }
     }
-    let message = format!(
-        "[writers_timeout] waited {} s for {what}; end those transactions or pause the writers, and run this command \
-         again",
-        WAIT_LIMIT.as_secs()
-    );
-    Err(CommandError::with_message(Exit::SourceRefused, message).into())
+    let what = format!("waited {} s for {what}", WAIT_LIMIT.as_secs());
+    let hint = "end those transactions or pause the writers, and run this command again";
+    let problem = Problem::new(codes::WRITERS_TIMEOUT, what).hint(hint);
+    Err(CommandError::refusal(problem).into())
 }
 
 fn explain(batch: &Batch, error: PostgresError) -> SetupError {
-    let remedy = match error.sqlstate() {
+    let hint = match error.sqlstate() {
         Some("42501") => "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL",
         Some(LOCK_NOT_AVAILABLE) => "an open transaction is using the table, so run this command again",
         Some(QUERY_CANCELED) if batch.is_concurrent() => {
-            "if source.url leads to a pooler, run this command with a direct URL in WALPOST_SOURCE__URL, so that it can \
-             turn statement_timeout off"
+            "if source.url leads to a pooler, run this command with a direct URL in WALPOST_SOURCE__URL, so that it \
+             can turn statement_timeout off"
         }
         Some("23505" | "23502" | "23514") if batch.changes_existing_table() => {
             "set id under [poll.columns] to a unique or new column"
@@ -172,5 +174,5 @@ fn explain(batch: &Batch, error: PostgresError) -> SetupError {
         Some("42P17") => "set key_column to a column of a text, integer or uuid type",
         _ => return CommandError::from(error).into(),
     };
-    CommandError::with_message(Exit::SourceRefused, format!("{}; {remedy}", chain(&error))).into()
+    CommandError::refusal(error.problem().hint(hint)).into()
 }

@@ -43,8 +43,8 @@ pub(super) async fn check(
         // A dry run may use a role that cannot read the relay's records.
         if state.active_pid.is_some() && !is_dry_run && !switch::is_recorded(sql, settings).await? {
             let cause = format!(
-                "another program is reading the slot \"{slot}\", and may ignore the rows of {table} once they have that \
-                 name"
+                "another program is reading the slot \"{slot}\", and may ignore the rows of {table} once they \
+                         have that name"
             );
             let hint = Hint::new("give the relay a publication of its own, as `walpost man --read handover` shows");
             return Err(refusal(codes::PUBLICATION_SHARED, cause, hint));

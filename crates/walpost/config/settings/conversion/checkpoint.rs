@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::super::{Checkpoint, Idle, Sink, Store, TransactionLimits, adapters};
 use super::{Conversion, MAX_MILLIS};
 use crate::config::field::Field;
+use crate::config::problems::{conflict, missing_key, no_effect};
 use crate::config::raw::{self, StoreKind};
 use crate::destinations::SinkType;
 
@@ -49,8 +50,8 @@ impl Conversion<'_> {
             (StoreKind::File, Some(file)) => Some(Store::File(PathBuf::from(&file.value))),
             (StoreKind::File, None) => {
                 if !self.findings.has_error_for(&path.key) {
-                    let reason = "[config_missing_key] the \"file\" store requires a path; set it, as in \
-                                  path = \"/var/lib/walpost/checkpoint\"";
+                    let reason = missing_key("the \"file\" store requires a path")
+                        .hint("set it, as in path = \"/var/lib/walpost/checkpoint\"");
                     self.findings.error(&path.key, checkpoint.store.place, reason);
                 }
                 None
@@ -59,10 +60,8 @@ impl Conversion<'_> {
                 let word = checkpoint.store.value.word();
                 self.error(
                     path,
-                    format!(
-                        "[config_conflict] the {word:?} store does not use a path; \
-                             remove this key, or set store = \"file\""
-                    ),
+                    conflict(format!("the {word:?} store does not use a path"))
+                        .hint("remove this key, or set store = \"file\""),
                 );
                 None
             }
@@ -83,9 +82,11 @@ impl Conversion<'_> {
             (&checkpoint.events.key, checkpoint.events.is_set().then_some(checkpoint.events.place)),
         ] {
             if let Some(place) = place {
-                let reason = "[config_no_effect] this key has no effect, because the \"kafka\" store writes a \
-                              checkpoint in every Kafka transaction; remove it, and use group_interval_ms or \
-                              group_events instead";
+                let reason = no_effect(
+                    "this key has no effect, because the \"kafka\" store writes a checkpoint in every Kafka \
+                     transaction",
+                )
+                .hint("remove it, and use group_interval_ms or group_events instead");
                 self.findings.warn(key, place, reason);
             }
         }
@@ -99,10 +100,9 @@ impl Conversion<'_> {
             _ => {
                 // A missing type and an invalid Kafka sink have already been reported.
                 let word = raw_sink.r#type.value.filter(|sink| *sink != SinkType::Kafka)?.word();
-                let reason = format!(
-                    "[config_conflict] the \"kafka\" store requires the \"kafka\" sink, but the sink is {word:?}; \
-                     set type = \"kafka\" under [sink], or choose another store"
-                );
+                let reason =
+                    conflict(format!("the \"kafka\" store requires the \"kafka\" sink, but the sink is {word:?}"))
+                        .hint("set type = \"kafka\" under [sink], or choose another store");
                 self.error(&checkpoint.store, reason);
                 None
             }
@@ -118,7 +118,7 @@ impl Conversion<'_> {
                 (&group_bytes.key, group_bytes.place, group_bytes.is_set()),
             ] {
                 if is_set {
-                    let reason = "[config_no_effect] this key applies only to the \"kafka\" store; remove it";
+                    let reason = no_effect("this key applies only to the \"kafka\" store").hint("remove it");
                     self.findings.warn(key, place, reason);
                 }
             }

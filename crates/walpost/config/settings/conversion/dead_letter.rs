@@ -8,6 +8,7 @@ use walpost_core::dlq::{Keep, OnBadRow, OnClosedRoute, Policy};
 use super::super::{DeadLetter, DlqStoreKind, Sink};
 use super::Conversion;
 use crate::config::field::Field;
+use crate::config::problems::{conflict, out_of_range};
 use crate::config::raw::{self, DlqStoreChoice, StoreKind};
 use crate::config::value::{Millis, Size};
 use crate::destinations::SinkType;
@@ -26,15 +27,18 @@ impl Conversion<'_> {
         {
             self.error(
                 &section.topic,
-                "[config_conflict] the DLQ cannot share the checkpoint topic, because walpost reads the whole DLQ \
-                 topic at each start; choose another topic",
+                conflict(
+                    "the DLQ cannot share the checkpoint topic, because walpost reads the whole DLQ topic at each \
+                          start",
+                )
+                .hint("choose another topic"),
             );
         }
         let flood_limit = self.at_least_one(&section.flood_limit);
         let Size(parked_bytes) = section.parked_bytes.value;
         if parked_bytes == 0 {
-            let reason = "[config_out_of_range] the limit must be at least 1 byte; use \"256MiB\" if unsure, or set \
-                          on_bad_row = \"dead_letter\" to disable parking";
+            let reason = out_of_range("the limit must be at least 1 byte")
+                .hint("use \"256MiB\" if unsure, or set on_bad_row = \"dead_letter\" to disable parking");
             self.error(&section.parked_bytes, reason);
         }
         let keep_ended = self.days(&section.keep_ended_days);
@@ -50,8 +54,13 @@ impl Conversion<'_> {
             raw::Keep::Reference => Keep::Reference,
         };
         let policy = Policy { on_bad_row, on_closed_route, flood_limit: flood_limit?, parked_bytes, keep };
-        Some(DeadLetter { store: store?, topic: topic?, policy, defers, keep_ended: keep_ended? })
-            .filter(|_| parked_bytes > 0)
+        (parked_bytes > 0).then_some(DeadLetter {
+            store: store?,
+            topic: topic?,
+            policy,
+            defers,
+            keep_ended: keep_ended?,
+        })
     }
 
     /// Returns whether rows are deferred, and rejects an explicit `"defer"` if they could not be.
@@ -63,8 +72,8 @@ impl Conversion<'_> {
         match (setting.value, conflict_with_deferral(file)) {
             (None, None) => is_deferral_harmless(file),
             (Some(raw::OnClosedRoute::Defer), None) => true,
-            (Some(raw::OnClosedRoute::Defer), Some(conflict)) => {
-                self.error(setting, format!("[config_conflict] \"defer\" {conflict}; remove one of the two settings"));
+            (Some(raw::OnClosedRoute::Defer), Some(obstacle)) => {
+                self.error(setting, conflict(format!("\"defer\" {obstacle}")).hint("remove one of the two settings"));
                 false
             }
             (None, Some(_)) | (Some(raw::OnClosedRoute::Hold | raw::OnClosedRoute::DeadLetter), _) => false,
@@ -76,7 +85,7 @@ impl Conversion<'_> {
         let policy = &file.dead_letter.on_closed_route;
         if has_route_limit(section) && policy.value == Some(raw::OnClosedRoute::Hold) {
             let reason =
-                "[config_conflict] \"hold\" retries forever, but [retry] has a limit for closed topics; remove one";
+                conflict("\"hold\" retries forever, but [retry] has a limit for closed topics").hint("remove one");
             self.error(policy, reason);
         }
         let limits = RetryLimits {
@@ -85,7 +94,7 @@ impl Conversion<'_> {
         };
         if file.source.mode.value == raw::poll::Mode::Poll && limits != RetryLimits::default() {
             let reason =
-                "[config_conflict] the limits for rows and closed topics need WAL mode; set poll.max_attempts instead";
+                conflict("the limits for rows and closed topics need WAL mode").hint("set poll.max_attempts instead");
             self.findings.error("retry", section.place, reason);
         }
         limits
@@ -93,7 +102,7 @@ impl Conversion<'_> {
 
     fn retry_limit(&mut self, attempts: &Field<Option<u64>>, time: &Field<Option<Millis>>) -> RetryLimit {
         if attempts.value == Some(0) {
-            self.error(attempts, "[config_out_of_range] the value must be at least 1");
+            self.error(attempts, out_of_range("the value must be at least 1"));
         }
         RetryLimit { attempts: attempts.value, time: self.optional_millis(time, 1) }
     }
@@ -108,10 +117,9 @@ impl Conversion<'_> {
             (DlqStoreChoice::Kafka, _) if is_set => {
                 // A missing type and an invalid Kafka sink have already been reported.
                 let word = file.sink.r#type.value.filter(|sink| *sink != SinkType::Kafka)?.word();
-                let reason = format!(
-                    "[config_conflict] the \"kafka\" store requires the \"kafka\" sink, but the sink is {word:?}; \
-                     set type = \"kafka\" under [sink], or store = \"postgres\""
-                );
+                let reason =
+                    conflict(format!("the \"kafka\" store requires the \"kafka\" sink, but the sink is {word:?}"))
+                        .hint("set type = \"kafka\" under [sink], or store = \"postgres\"");
                 self.error(&dead_letter.store, reason);
                 None
             }
@@ -128,10 +136,14 @@ impl Conversion<'_> {
             return;
         }
         if uses_dlq(file) && dead_letter.store.value == Some(DlqStoreChoice::Postgres) {
-            let reason = "[config_conflict] checkpoint.store = \"kafka\" cannot be combined with a PostgreSQL DLQ, \
-                          because the DLQ and the Kafka transaction cannot commit atomically; remove this key to \
-                          store dead letters in dead_letter.topic, or set on_bad_row = \"stop\" and \
-                          on_closed_route = \"hold\", or choose another checkpoint.store";
+            let reason = conflict(
+                "checkpoint.store = \"kafka\" cannot be combined with a PostgreSQL DLQ, because the DLQ and \
+                          the Kafka transaction cannot commit atomically",
+            )
+            .hint(
+                "remove this key to store dead letters in dead_letter.topic, or set on_bad_row = \"stop\" \
+                           and on_closed_route = \"hold\", or choose another checkpoint.store",
+            );
             self.error(&dead_letter.store, reason);
         }
     }
@@ -141,7 +153,7 @@ impl Conversion<'_> {
         if days.is_none() {
             self.error(
                 field,
-                format!("[config_out_of_range] {} is out of range; use 1 to {MAX_DAYS} days", field.value),
+                out_of_range(format!("{} is out of range", field.value)).hint(format!("use 1 to {MAX_DAYS} days")),
             );
         }
         days.map(|days| DAY * days)

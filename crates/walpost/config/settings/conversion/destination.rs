@@ -2,9 +2,12 @@
 
 use std::path::Path;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_sink::{ValueType, Values};
 
 use super::Conversion;
+use crate::config::problems::{conflict, missing_key, out_of_range};
 use crate::config::raw::destination::Options;
 use crate::config::reader::join;
 use crate::config::settings::destination::{Destination, build, is_blank};
@@ -20,11 +23,8 @@ impl Conversion<'_> {
             if sink.kind() == Some(options.kind) {
                 destination = self.selected_destination(options);
             } else if options.place.is_some() {
-                let reason = format!(
-                    "[config_conflict] this section does not apply to the {:?} sink; remove it, or set type = {:?}",
-                    sink.word(),
-                    options.kind.name
-                );
+                let reason = conflict(format!("this section does not apply to the {:?} sink", sink.word()))
+                    .hint(format!("remove it, or set type = {:?}", options.kind.name));
                 self.findings.error(&options.key, options.place, reason);
             }
         }
@@ -53,7 +53,7 @@ impl Conversion<'_> {
             let key = join(section, missing.name);
             if kind.build.is_some() && !self.findings.has_error_for(&key) {
                 let example = format!("{} = {}", missing.name, missing.samples[0]);
-                let reason = format!("[config_missing_key] this key is required; add {example} under [{section}]");
+                let reason = missing_key("this key is required").hint(format!("add {example} under [{section}]"));
                 self.findings.error(key, options.place, reason);
             }
         }
@@ -72,7 +72,7 @@ impl Conversion<'_> {
         }
     }
 
-    fn value_error(&self, value_type: ValueType, value: &str) -> Option<String> {
+    fn value_error(&self, value_type: ValueType, value: &str) -> Option<Problem> {
         match value_type {
             ValueType::Number { default, max } | ValueType::Millis { default, max } => {
                 range_error(value, default.min(1), max)
@@ -83,15 +83,15 @@ impl Conversion<'_> {
                 self.env.can_read(path).err().map(|cause| files::unreadable(path, &cause))
             }
             ValueType::Url | ValueType::Urls | ValueType::Secret | ValueType::Secrets | ValueType::Section => {
-                is_blank(value)
-                    .then(|| "the value, or the file or variable that it refers to, is empty; fill it in".to_owned())
+                let what = "the value, or the file or variable that it refers to, is empty";
+                is_blank(value).then(|| Problem::new(codes::CONFIG_INVALID_VALUE, what).hint("fill it in"))
             }
             ValueType::Text | ValueType::List | ValueType::Flag { .. } => None,
         }
     }
 }
 
-fn range_error(value: &str, min: u64, max: u64) -> Option<String> {
+fn range_error(value: &str, min: u64, max: u64) -> Option<Problem> {
     let is_valid = value.parse().is_ok_and(|number: u64| (min..=max).contains(&number));
-    (!is_valid).then(|| format!("[config_out_of_range] {value} is out of range; use {min} to {max}"))
+    (!is_valid).then(|| out_of_range(format!("{value} is out of range")).hint(format!("use {min} to {max}")))
 }

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use walpost_core::diagnostics::code;
+use walpost_core::codes;
 use walpost_core::diagnostics::label::EventLabel;
+use walpost_core::problem::Problem;
 use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{Input, Router, Target};
@@ -15,6 +16,7 @@ use walpost_events::{Key, Pipeline};
 use super::Conversion;
 use crate::config::field::Field;
 use crate::config::finding::Place;
+use crate::config::problems::{conflict, missing_key};
 use crate::config::raw::File;
 use crate::config::raw::events::{self as raw, Action, ContentMode, OnMissingContract, Steps};
 use crate::config::value::Text;
@@ -43,8 +45,8 @@ impl Conversion<'_> {
             [encryption_key_file, hash_key_file, &file.retention.archive_key_file].map(|field| self.key(field));
         // Hashing a chosen text would otherwise reveal a derived encryption key.
         if encryption.iter().chain(&archive).any(|key| hash.as_ref().is_some_and(|hash| hash.is_same_secret(key))) {
-            let reason = "[config_conflict] the hash key is also an encryption key; create another with: openssl rand \
-                          -base64 32";
+            let reason =
+                conflict("the hash key is also an encryption key").hint("create another with: openssl rand -base64 32");
             self.error(hash_key_file, reason);
         }
         Keys { encryption, hash, archive }
@@ -54,7 +56,11 @@ impl Conversion<'_> {
         let path = Path::new(&field.value.as_ref().filter(|_| self.purpose.routes_rows())?.value);
         if self.env.is_readable_by_all(path) {
             let file = path.display();
-            self.warn(field, format!("[config_secret_exposed] {file} is world-readable; run `chmod 600 {file}`"));
+            self.warn(
+                field,
+                Problem::new(codes::CONFIG_SECRET_EXPOSED, format!("{file} is world-readable"))
+                    .hint(format!("run `chmod 600 {file}`")),
+            );
         }
         key_file::read(path, self.env).map_err(|reason| self.error(field, reason)).ok()
     }
@@ -68,15 +74,15 @@ impl Conversion<'_> {
             (!steps.redact.is_empty()).then(|| self.redactor(&steps.redact, &context, pipeline.validation.as_ref()));
         pipeline.encoding = steps.registry.as_ref().and_then(|section| self.encoding(section));
         if let Some(section) = steps.registry.as_ref().filter(|_| context.router.wraps_json()) {
-            let reason = "[config_conflict] JsonConverter would quote or wrap the payload before it is encoded; remove \
-                          \"value.converter\" from [outbox.connect]";
+            let reason = conflict("JsonConverter would quote or wrap the payload before it is encoded")
+                .hint("remove \"value.converter\" from [outbox.connect]");
             self.error(&section.url, reason);
         }
         if let Some(section) = &steps.cloudevents {
             let is_structured = section.mode.value == ContentMode::Structured;
             if is_structured && steps.registry.is_some() {
-                let reason = "[config_conflict] a registry's deserializers cannot read a value inside a structured \
-                              CloudEvent; set mode = \"binary\"";
+                let reason = conflict("a registry's deserializers cannot read a value inside a structured CloudEvent")
+                    .hint("set mode = \"binary\"");
                 self.error(&section.mode, reason);
             }
             let mapping = context.router.mapping();
@@ -84,7 +90,7 @@ impl Conversion<'_> {
             for name in constants.chain(mapping.shape.headers.iter().map(|(name, _)| name)) {
                 if ["ce_specversion", "ce_id", "ce_source", "ce_type", "ce_time"].contains(&name.as_str()) {
                     let reason =
-                        format!("[config_conflict] walpost sets {name} itself; remove it from the outbox's headers");
+                        conflict(format!("walpost sets {name} itself")).hint("remove it from the outbox's headers");
                     self.error(&section.mode, reason);
                 }
             }
@@ -99,7 +105,7 @@ impl Conversion<'_> {
     /// Returns the value of a required key, or records an error at its section.
     pub(super) fn required<'f, T>(&mut self, field: &'f Field<Option<T>>, section: Option<Place>) -> Option<&'f T> {
         if field.value.is_none() && !self.findings.has_error_for(&field.key) {
-            self.findings.error(&field.key, section, "[config_missing_key] the key is missing; add it to this section");
+            self.findings.error(&field.key, section, missing_key("the key is missing").hint("add it to this section"));
         }
         field.value.as_ref()
     }
@@ -110,7 +116,7 @@ impl Conversion<'_> {
         let contracts = Contracts::compile(&files).map_err(|problems| {
             for problem in problems {
                 let path = directory.join(&problem.file).display().to_string();
-                self.error(&section.directory, code::in_context(&path, &problem.message));
+                self.error(&section.directory, problem.problem.clone().about(path));
             }
         });
         let mut validation = Validation::new(contracts.ok()?);
@@ -130,13 +136,13 @@ impl Conversion<'_> {
                 (Some(path), None) => {
                     let path = path.value.parse().map_err(|reason: String| self.error(&rule.path, reason));
                     if let Some(problem) = path.as_ref().ok().and_then(|path| unknown_path(path, validation?)) {
-                        self.warn(&rule.path, format!("[redaction_unmatched] {problem}; check the path"));
+                        self.warn(&rule.path, Problem::new(codes::REDACTION_UNMATCHED, problem).hint("check the path"));
                     }
                     paths.extend(path.ok().zip(action));
                 }
                 (None, Some(_)) => headers.extend(self.redacted_header(&rule.header, context.router).zip(action)),
                 (Some(_), Some(_)) => {
-                    self.error(&rule.header, "[config_conflict] a rule has either path or header; write two rules");
+                    self.error(&rule.header, conflict("a rule has either path or header").hint("write two rules"));
                 }
                 (None, None) if self.findings.has_error_for(&rule.header.key) => {}
                 (None, None) => drop(self.required(&rule.path, rule.place)),
@@ -170,10 +176,11 @@ impl Conversion<'_> {
         }
         for column in columns {
             if known.iter().all(|known| *known != column) && !EventLabel::shows(column) {
-                let reason = format!(
-                    "[redaction_incomplete] paths search only the payload, so the column {column:?} goes into the \
-                     envelope as it is; if it can hold personal data, publish it as a header with its own rule"
-                );
+                let reason = Problem::new(
+                    codes::REDACTION_INCOMPLETE,
+                    format!("paths search only the payload, so the column {column:?} goes into the envelope as it is"),
+                )
+                .hint("if it can hold personal data, publish it as a header with its own rule");
                 self.warn(&rule.path, reason);
             }
         }
@@ -192,12 +199,15 @@ impl Conversion<'_> {
             let mut missing = targets(&file.steps[pattern]);
             missing.retain(|target| !own_targets.contains(target));
             if !missing.is_empty() {
-                let reason = format!(
-                    "[redaction_incomplete] this table does not inherit the rules of the pattern {}, so {} is published \
-                     without redaction; repeat those rules here",
-                    outboxes[pattern].table,
-                    missing.join(", ")
-                );
+                let reason = Problem::new(
+                    codes::REDACTION_INCOMPLETE,
+                    format!(
+                        "this table does not inherit the rules of the pattern {}, so {} is published without redaction",
+                        outboxes[pattern].table,
+                        missing.join(", ")
+                    ),
+                )
+                .hint("repeat those rules here");
                 self.warn(&file.outboxes[index].table, reason);
             }
         }
@@ -211,7 +221,7 @@ impl Conversion<'_> {
             Action::Encrypt => (&keys.encryption, &file.redaction.encryption_key_file, redact::Action::Encrypt),
         };
         if !field.is_set() {
-            self.error(&rule.action, format!("[config_missing_key] this action needs a key; set {}", field.key));
+            self.error(&rule.action, missing_key("this action needs a key").hint(format!("set {}", field.key)));
         }
         // Without its key, a rule must still hide the value from `dlq show`.
         Some(key.clone().map_or(redact::Action::Mask, action))
@@ -247,28 +257,26 @@ impl Conversion<'_> {
             _ => false,
         };
         if is_identifying || EventLabel::shows(&name) || name.eq_ignore_ascii_case("id") {
-            let reason = format!(
-                "[config_conflict] the header {name:?} cannot be redacted, because its value identifies the event in \
-                 records and logs; keep personal data out of it"
-            );
+            let reason = conflict(format!(
+                "the header {name:?} cannot be redacted, because its value identifies the event in records and logs"
+            ))
+            .hint("keep personal data out of it");
             self.error(field, reason);
         } else if let Some(column) = source.filter(|column| is_in_body(router, column)) {
-            let reason = format!(
-                "[config_conflict] {column:?} supplies this header, and is a part of the payload; remove the header, \
-                 and redact that path"
-            );
+            let reason = conflict(format!("{column:?} supplies this header, and is a part of the payload"))
+                .hint("remove the header, and redact that path");
             self.error(field, reason);
         } else if let Some(column) = source.filter(is_member) {
-            let reason = format!(
-                "[config_conflict] {column:?} supplies this header, and headers_column publishes the same member \
-                 without redaction; remove this header, and write the rule for the member's own name"
-            );
+            let reason = conflict(format!(
+                "{column:?} supplies this header, and headers_column publishes the same member without redaction"
+            ))
+            .hint("remove this header, and write the rule for the member's own name");
             self.error(field, reason);
         } else if let Some(column) = copied {
-            let reason = format!(
-                "[config_conflict] the column {column:?} supplies this header, and is also published without \
-                 redaction; remove it from the body, the other headers or the placements"
-            );
+            let reason = conflict(format!(
+                "the column {column:?} supplies this header, and is also published without redaction"
+            ))
+            .hint("remove it from the body, the other headers or the placements");
             self.error(field, reason);
         } else if source.or(trace_column).is_none()
             && router.mapping().headers_column.is_none()

@@ -4,6 +4,7 @@ use walpost_core::router::filter::Filter;
 
 use super::Conversion;
 use crate::config::field::Field;
+use crate::config::problems::{conflict, out_of_range};
 use crate::config::raw;
 use crate::config::raw::poll::Mode;
 use crate::config::value::Names;
@@ -29,17 +30,17 @@ impl Conversion<'_> {
     fn filter(&mut self, file: &raw::File, name: &str, include: &List, exclude: &List) -> Option<Filter> {
         let includes = include.value.is_some();
         if includes && exclude.value.is_some() {
-            self.error(exclude, format!("[config_conflict] {} is set too; remove one of the two", include.key));
+            self.error(exclude, conflict(format!("{} is set too", include.key)).hint("remove one of the two"));
         }
         let key = if includes { include } else { exclude };
         let mut values = key.value.as_ref()?.0.clone();
         if file.source.mode.value == Mode::Poll {
-            let reason = "[config_conflict] a polled row has one status, so it cannot wait for a second relay; remove \
-                          this key, or use WAL mode";
+            let reason = conflict("a polled row has one status, so it cannot wait for a second relay")
+                .hint("remove this key, or use WAL mode");
             self.error(key, reason);
         }
         if values.is_empty() || values.len() > MAX_VALUES {
-            self.error(key, format!("[config_out_of_range] list 1 to {MAX_VALUES} values, or remove the key"));
+            self.error(key, out_of_range(format!("list 1 to {MAX_VALUES} values, or remove the key")));
         }
         if values.iter().any(|value| value.is_empty() || value.contains('\0')) {
             self.error(key, "a value is empty or has a zero byte; remove it");

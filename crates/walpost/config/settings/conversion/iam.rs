@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use walpost_aws::rds::{self, Login};
+use walpost_core::problem::Problem;
+use walpost_core::problem::Reason;
 use walpost_google::Service;
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::client::connection::password::token::{Cloud, TokenRequest, with_tokens};
 use walpost_postgres::client::connection::{Host, TlsMode};
 
 use super::Conversion;
+use crate::config::problems::{conflict, missing_key};
 use crate::config::raw;
 
 impl Conversion<'_> {
@@ -22,7 +25,7 @@ impl Conversion<'_> {
             (true, false) => self.aws_login(source, connection),
             (false, true) => self.google_login(source, connection),
             (true, true) => {
-                self.error(&source.google_iam, "[config_conflict] source.aws_iam is also set; keep only one of them");
+                self.error(&source.google_iam, conflict("source.aws_iam is also set").hint("keep only one of them"));
                 None
             }
         }
@@ -49,7 +52,8 @@ impl Conversion<'_> {
             format!("IAM in {regions:?}"),
             move |TokenRequest { host, port, user, timeout }| {
                 let region = regions.of(&host).unwrap_or_default().to_owned();
-                signer(Login { host, port, user, region, timeout })
+                let token = signer(Login { host, port, user, region, timeout });
+                Box::pin(async move { token.await.map_err(Reason::from) })
             },
         ))
     }
@@ -70,7 +74,7 @@ impl Conversion<'_> {
                 // The login's limit must end before the connection's, because it then replaces a session that hangs.
                 match login.access(request.timeout * 3 / 4).await {
                     Ok(access) => Ok(access.token().to_owned()),
-                    Err(error) => Err(error.to_string()),
+                    Err(error) => Err(error.to_string().into()),
                 }
             })
         }))
@@ -90,32 +94,33 @@ impl Regions {
     }
 }
 
-fn obstacle(source: &raw::Source, connection: &ConnectionSettings) -> Option<&'static str> {
+fn obstacle(source: &raw::Source, connection: &ConnectionSettings) -> Option<Problem> {
     let url = source.url.value.as_ref().map_or("", |url| url.value.as_str());
     let has_password_in_url = ConnectionSettings::parameter_in(url, "password").is_some();
     if has_password_in_url || source.password_file.is_set() || source.password_command.is_set() {
-        return Some("[config_conflict] [source] also has a password, password_file or password_command; remove that");
+        return Some(conflict("[source] also has a password, password_file or password_command").hint("remove that"));
     }
     if matches!(connection.tls().mode, TlsMode::Disable | TlsMode::Prefer) {
         return Some(
-            "[config_conflict] a token must not travel without TLS; set sslmode to \"verify-full\", or at least \"require\"",
+            conflict("a token must not travel without TLS")
+                .hint("set sslmode to \"verify-full\", or at least \"require\""),
         );
     }
     if connection.endpoints().iter().any(|endpoint| !matches!(endpoint.host, Host::Name(_))) {
         return Some(
-            "[config_conflict] source.url names a Unix socket; use the endpoint of the instance or the cluster",
+            conflict("source.url names a Unix socket").hint("use the endpoint of the instance or the cluster"),
         );
     }
     None
 }
 
-fn missing_region(connection: &ConnectionSettings, regions: &Regions) -> Option<&'static str> {
+fn missing_region(connection: &ConnectionSettings, regions: &Regions) -> Option<Problem> {
     for endpoint in connection.endpoints() {
         if let Host::Name(host) = &endpoint.host
             && regions.of(host).is_none()
         {
             return Some(
-                "[config_missing_key] no valid AWS region is known; set source.aws_region to one such as eu-west-1",
+                missing_key("no valid AWS region is known").hint("set source.aws_region to one such as eu-west-1"),
             );
         }
     }

@@ -1,10 +1,13 @@
 //! Validates `[outbox.json_fields]`, and keeps those fields from publishing what a rule redacts.
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::router::Router;
 use walpost_core::router::json_field::{JsonField, Source};
 use walpost_events::redact::{Path, Redactor};
 
 use super::Conversion;
+use crate::config::problems::conflict;
 use crate::config::raw;
 use crate::config::value::Property;
 
@@ -16,7 +19,7 @@ impl Conversion<'_> {
                 Ok(field) => fields.push(field),
                 Err(reason) => {
                     let key = format!("{}.{}", section.json_fields.key, property.name);
-                    self.findings.error(key, property.place, format!("[json_field_syntax] {reason}"));
+                    self.findings.error(key, property.place, Problem::new(codes::JSON_FIELD_SYNTAX, reason));
                 }
             }
         }
@@ -32,9 +35,8 @@ impl Conversion<'_> {
         let has_option = section.router.value.0.iter().any(|option| option.name == "table.field.event.key");
         let is_configured = has_option || section.key_column.value.is_some();
         if is_configured || published_names(router).iter().filter(|name| *name == key).count() > 1 {
-            let reason = format!(
-                "[config_conflict] an outbox without a key cannot read {key:?}; remove each key and option that names it"
-            );
+            let reason = conflict(format!("an outbox without a key cannot read {key:?}"))
+                .hint("remove each key and option that names it");
             self.error(&section.has_key, reason);
         }
     }
@@ -52,10 +54,11 @@ impl Conversion<'_> {
         names.dedup();
         for name in names {
             if let Some(rule) = overlapping_rule(router, redactor, name) {
-                let reason = format!(
-                    "[json_field_redacted] {name:?} overlaps the rule for {rule}, and would be published without \
-                     redaction; read another value, or remove the rule"
-                );
+                let reason = Problem::new(
+                    codes::JSON_FIELD_REDACTED,
+                    format!("{name:?} overlaps the rule for {rule}, and would be published without redaction"),
+                )
+                .hint("read another value, or remove the rule");
                 self.error(&section.json_fields, reason);
             }
         }

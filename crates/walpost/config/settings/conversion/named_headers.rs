@@ -8,6 +8,7 @@ use walpost_core::router::{Router, Target};
 
 use super::Conversion;
 use super::router_options::PLACEMENT;
+use crate::config::problems::conflict;
 use crate::config::raw;
 use crate::config::settings::OutboxList;
 use crate::config::settings::destination::Destination;
@@ -24,13 +25,13 @@ impl Conversion<'_> {
             // A record does not name its outbox, so a member of the column may take the place of another outbox's header.
             let names = if router.mapping().headers_column.is_some() { all.clone() } else { names(section, router) };
             if names.len() > MAX_NAMED_HEADERS {
-                let reason = format!(
-                    "[config_conflict] the file names {} headers ({}), but only {MAX_NAMED_HEADERS} are certain to be \
-                     attributes of an SNS message, and a subscription's filter cannot see the others; move some into \
-                     the body or into headers_column",
+                let reason = conflict(format!(
+                    "the file names {} headers ({}), but only {MAX_NAMED_HEADERS} are certain to be attributes of an \
+                     SNS message, and a subscription's filter cannot see the others",
                     names.len(),
                     Vec::from_iter(names).join(", ")
-                );
+                ))
+                .hint("move some into the body or into headers_column");
                 self.error(&section.headers, reason);
             }
         }

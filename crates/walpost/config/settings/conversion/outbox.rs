@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+use walpost_core::router::Mapping;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::time_zone::TimeZone;
 use walpost_core::router::{Input, Router};
@@ -14,9 +17,11 @@ use super::events::{Context, Keys};
 use super::shape::Shaped;
 use super::{Conversion, pairs};
 use crate::config::field::Field;
+use crate::config::problems::{conflict, missing_key, no_effect, unknown_key};
 use crate::config::raw::events::Steps;
 use crate::config::raw::poll::{Layout, Mode};
 use crate::config::raw::{self, Keep};
+use crate::config::value::Property;
 use crate::config::value::{Properties, Text};
 use crate::config::{table_name, time_zone};
 use walpost_import::options::DECIDE_PREFIX;
@@ -27,8 +32,8 @@ impl Conversion<'_> {
     pub(super) fn outboxes(&mut self, file: &raw::File, keys: &Keys) -> Option<OutboxList> {
         if file.outboxes.is_empty() {
             if !self.findings.has_error_for("outbox") {
-                let reason = "[config_missing_key] no outbox table is configured; \
-                              add an [[outbox]] section with table = \"public.outbox\"";
+                let reason = missing_key("no outbox table is configured")
+                    .hint("add an [[outbox]] section with table = \"public.outbox\"");
                 self.findings.error("outbox", None, reason);
             }
             return None;
@@ -59,8 +64,8 @@ impl Conversion<'_> {
         let layout = section.layout.value.unwrap_or(default_layout);
         let input = source.as_ref().map_or(Input::Table, |(_, input)| *input);
         if input == Input::Messages && file.dead_letter.keep.value == Keep::Reference {
-            let reason = "[config_conflict] a message has no row that a dead letter could reference; set \
-                          keep = \"row\" under [dead_letter]";
+            let reason = conflict("a message has no row that a dead letter could reference")
+                .hint("set keep = \"row\" under [dead_letter]");
             self.error(&section.message_prefix, reason);
         }
         let requires_reference = self.requires_reference(file, steps, input);
@@ -98,13 +103,30 @@ impl Conversion<'_> {
                 Input::Messages => "store = \"postgres\" or on_bad_row = \"stop\"",
                 _ => "keep = \"reference\"",
             };
-            let reason = format!(
-                "[config_conflict] a dead letter in Kafka holds the whole row, including what this rule redacts; set \
-                 {remedy} under [dead_letter]"
-            );
+            let reason = conflict("a dead letter in Kafka holds the whole row, including what this rule redacts")
+                .hint(format!("set {remedy} under [dead_letter]"));
             self.findings.error(&rule.action.key, rule.place, reason);
         }
         true
+    }
+
+    /// Sets the column of the trace context, and warns about the keys that have no effect without one.
+    fn tracing(&mut self, section: &raw::Outbox, properties: &[Property], mapping: &mut Mapping) {
+        mapping.trace_column = self.column(&section.trace_column);
+        mapping.trace_baggage = section.trace_baggage.value;
+        if mapping.trace_column.is_some() {
+            return;
+        }
+        if mapping.trace_baggage {
+            let reason =
+                no_effect("the baggage comes from trace_column, which is not set").hint("set it, or remove this key");
+            self.findings.warn(&section.trace_baggage.key, section.trace_baggage.place, reason);
+        }
+        if let Some(option) = properties.iter().find(|option| option.name == "tracing.span.context.field") {
+            let reason = no_effect("this option has no effect")
+                .hint(format!("set trace_column = {:?} in [[outbox]]", option.value));
+            self.findings.warn(format!("{}.{:?}", section.router.key, option.name), option.place, reason);
+        }
     }
 
     fn router(
@@ -135,16 +157,10 @@ impl Conversion<'_> {
         mapping.id_is_unique = section.id_is_unique.value && has_ids;
         let default_headers = (layout == Layout::Walpost).then(|| "headers".to_owned());
         mapping.headers_column = self.column(&section.headers_column).or(default_headers);
-        mapping.trace_column = self.column(&section.trace_column);
+        self.tracing(section, properties, &mut mapping);
         mapping.json_fields = self.json_fields(section);
         mapping.is_keyless = !section.has_key.value;
         mapping.enqueue_function = self.enqueue_function(&section.enqueue_function);
-        mapping.trace_baggage = section.trace_baggage.value;
-        if mapping.trace_baggage && mapping.trace_column.is_none() {
-            let reason = "[config_no_effect] the baggage comes from trace_column, which is not set; set it, or remove \
-                          this key";
-            self.findings.warn(&section.trace_baggage.key, section.trace_baggage.place, reason);
-        }
         mapping.time_zone = self.time_zone(&section.time_zone);
         if file.source.mode.value == Mode::Poll {
             mapping.due_column = file.poll.due_column.value.as_ref().map(|name| name.value.clone());
@@ -154,19 +170,10 @@ impl Conversion<'_> {
         }
         mapping.schema_header = self.column(&section.schema_header);
         if mapping.schema_header.as_deref() == Some("id") {
-            self.error(
-                &section.schema_header,
-                "[config_conflict] the header \"id\" holds the event ID; choose another",
-            );
+            self.error(&section.schema_header, conflict("the header \"id\" holds the event ID").hint("choose another"));
         }
         let [regex, replacement] = self.options(&section.regex_router, [("regex", true), ("replacement", true)]);
         mapping.regex_router = regex.zip(replacement);
-        if let Some(option) = properties.iter().find(|option| option.name == "tracing.span.context.field")
-            && mapping.trace_column.is_none()
-        {
-            let reason = format!("this option has no effect; set trace_column = {:?} in [[outbox]]", option.value);
-            self.findings.warn(format!("{}.{:?}", section.router.key, option.name), option.place, reason);
-        }
         mapping.type_column = type_column;
         mapping.route_mapping = self.route_mapping(section);
         let router = router?;
@@ -205,9 +212,8 @@ impl Conversion<'_> {
         let name = &key.value.as_ref()?.value;
         let zone = time_zone::find(name);
         if zone.is_none() {
-            let reason = format!(
-                "[time_zone_unknown] {name:?} is not a time zone; use an IANA name such as \"Europe/Berlin\" or \"UTC\""
-            );
+            let reason = Problem::new(codes::TIME_ZONE_UNKNOWN, format!("{name:?} is not a time zone"))
+                .hint("use an IANA name such as \"Europe/Berlin\" or \"UTC\"");
             self.error(key, reason);
         }
         zone
@@ -223,21 +229,22 @@ impl Conversion<'_> {
         let mut given = keys.iter().filter_map(|(key, input)| Some((*key, &key.value.as_ref()?.value, *input)));
         let Some((key, text, input)) = given.next() else {
             if !keys.iter().any(|(key, _)| self.findings.has_error_for(&key.key)) {
-                let reason = "[config_missing_key] the table name is missing; set it, as in table = \"public.outbox\"";
+                let reason = missing_key("the table name is missing").hint("set it, as in table = \"public.outbox\"");
                 self.findings.error(&section.table.key, section.place, reason);
             }
             return None;
         };
         if let Some((other, ..)) = given.next() {
-            let reason = "[config_conflict] set only one of table, table_pattern and message_prefix in an [[outbox]]";
+            let reason = conflict("set only one of table, table_pattern and message_prefix in an [[outbox]]");
             self.error(other, reason);
         }
         let name = self.outbox_name(key, text, input).map_err(|reason| self.error(key, reason)).ok()?;
         if seen.contains(&name) {
-            let reason = format!(
-                "[config_duplicate] {name} is configured twice, but a table can have only one router; remove one \
-                 [[outbox]] section"
-            );
+            let reason = Problem::new(
+                codes::CONFIG_DUPLICATE,
+                format!("{name} is configured twice, but a table can have only one router"),
+            )
+            .hint("remove one [[outbox]] section");
             self.error(key, reason);
             return None;
         }
@@ -258,11 +265,11 @@ impl Conversion<'_> {
             _ => table_name::parse(text)?,
         };
         if !parsed.has_schema {
-            let reason = format!(
-                "[config_schema_assumed] the table name has no schema, so walpost assumes {}; add the schema to the \
-                 name",
-                parsed.name
-            );
+            let reason = Problem::new(
+                codes::CONFIG_SCHEMA_ASSUMED,
+                format!("the table name has no schema, so walpost assumes {}", parsed.name),
+            )
+            .hint("add the schema to the name");
             self.warn(key, reason);
         }
         Ok(parsed.name)
@@ -275,7 +282,7 @@ impl Conversion<'_> {
             self.error(section, "order_by has an empty column name; set it, as in order_by = \"created_at\"");
         }
         if input != Input::Table {
-            self.error(section, "[config_conflict] a backfill needs an outbox with `table`; remove this section");
+            self.error(section, conflict("a backfill needs an outbox with `table`").hint("remove this section"));
         }
         Some(Selection::new(order_by, condition.filter(|condition| !condition.trim().is_empty())))
     }
@@ -291,14 +298,14 @@ impl Conversion<'_> {
             let valid = names.map(|(name, _)| name).join(", ");
             let reason = match property.name.strip_prefix(DECIDE_PREFIX) {
                 Some(option) => adapters::undecided(option),
-                None => format!("[config_unknown_key] unknown key; the valid keys are {valid}"),
+                None => unknown_key("unknown key").hint(format!("the valid keys are {valid}")),
             };
             self.findings.error(format!("{}.{}", section.key, property.name), property.place, reason);
         }
         names.map(|(name, is_required)| {
             let value = properties.iter().find(|property| property.name == name);
             if value.is_none() && is_required && section.is_set() && !self.findings.has_error_under(&section.key) {
-                self.error(section, format!("[config_missing_key] the key {name} is missing; add it to this section"));
+                self.error(section, missing_key(format!("the key {name} is missing")).hint("add it to this section"));
             }
             value.map(|property| property.value.clone())
         })

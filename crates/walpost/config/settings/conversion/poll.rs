@@ -8,6 +8,7 @@ use walpost_postgres::poll::{Columns, Options, Statuses, UnsentDeletes};
 use super::super::{DeadLetter, Limits, Retry};
 use super::{Conversion, pairs};
 use crate::config::field::Field;
+use crate::config::problems::{conflict, out_of_range};
 use crate::config::raw::poll::{AfterPublish, Layout, Mode, Ordering};
 use crate::config::raw::{self, DlqStoreChoice, StoreKind};
 use crate::config::settings::destination::Destination;
@@ -98,7 +99,7 @@ impl Conversion<'_> {
         let Some(Names(ignored)) = &key.value else { return Vec::new() };
         let Statuses { pending, processing, sent, dead, .. } = statuses;
         if let Some(value) = ignored.iter().find(|value| [pending, processing, sent, dead].contains(value)) {
-            self.error(key, format!("[config_conflict] {value:?} is one of poll.statuses; remove it here"));
+            self.error(key, conflict(format!("{value:?} is one of poll.statuses")).hint("remove it here"));
         }
         ignored.clone()
     }
@@ -109,7 +110,7 @@ impl Conversion<'_> {
         let Columns { id, status, attempt_count, next_attempt_at, last_error, sent_at, claim_token, .. } =
             &options.columns;
         if [id, status, attempt_count, next_attempt_at, last_error, sent_at, claim_token].contains(&&name) {
-            self.error(key, format!("[config_conflict] {name:?} is one of poll.columns; name a new column"));
+            self.error(key, conflict(format!("{name:?} is one of poll.columns")).hint("name a new column"));
         }
         if name.len() > MAX_NAME_BYTES {
             self.error(key, format!("the name has more than {MAX_NAME_BYTES} bytes; shorten it"));
@@ -120,7 +121,7 @@ impl Conversion<'_> {
     fn count<T>(&mut self, field: &Field<T>, value: u64) -> Option<u16> {
         let count = u16::try_from(value).ok().filter(|_| (1..=MAX_COUNT).contains(&value));
         if count.is_none() {
-            self.error(field, format!("[config_out_of_range] {value} is out of range; use 1 to {MAX_COUNT}"));
+            self.error(field, out_of_range(format!("{value} is out of range")).hint(format!("use 1 to {MAX_COUNT}")));
         }
         count
     }
@@ -140,30 +141,33 @@ impl Conversion<'_> {
             let may_be_equal = |other: &str| [("pending", "processing"), ("status", "sent_at")].contains(&(other, key));
             let same = names[..index].iter().find(|other| other.1 == *name && !may_be_equal(other.0));
             if let Some((other, _)) = same {
-                self.error(section, format!("[config_conflict] {other} and {key} are both {name:?}; change one"));
+                self.error(section, conflict(format!("{other} and {key} are both {name:?}")).hint("change one"));
             }
         }
     }
 
     fn reject_wal_features(&mut self, file: &raw::File) {
-        let conflict = |reason: &str| format!("[config_conflict] with source.mode = \"poll\", {reason}");
+        let conflict = |what: &str, hint: &str| conflict(format!("with source.mode = \"poll\", {what}")).hint(hint);
         if let Some(second) = file.outboxes.get(1) {
-            let reason = conflict("a relay reads one table; run another relay for each further table");
+            let reason = conflict("a relay reads one table", "run another relay for each further table");
             self.findings.error("outbox[1]", second.place, reason);
         }
         for outbox in &file.outboxes {
             for key in [&outbox.table_pattern, &outbox.message_prefix].into_iter().filter(|key| key.is_set()) {
-                self.error(key, conflict("an outbox must be one table; set table instead, or use WAL mode"));
+                self.error(key, conflict("an outbox must be one table", "set table instead, or use WAL mode"));
             }
             if outbox.backfill.is_set() {
-                self.error(&outbox.backfill, conflict("every pending row is published anyway; remove this section"));
+                self.error(&outbox.backfill, conflict("every pending row is published anyway", "remove this section"));
             }
         }
         if file.checkpoint.store.value == StoreKind::Kafka {
-            self.error(&file.checkpoint.store, conflict("delivery is at least once; remove this key, or use WAL mode"));
+            self.error(
+                &file.checkpoint.store,
+                conflict("delivery is at least once", "remove this key, or use WAL mode"),
+            );
         }
         if file.dead_letter.store.value == Some(DlqStoreChoice::Kafka) {
-            self.error(&file.dead_letter.store, conflict("failed rows stay in the outbox table; remove this key"));
+            self.error(&file.dead_letter.store, conflict("failed rows stay in the outbox table", "remove this key"));
         }
     }
 }

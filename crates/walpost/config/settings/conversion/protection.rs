@@ -7,6 +7,7 @@ use walpost_core::delivery::throttle::RateLimit;
 use super::super::{Guard, Limits};
 use super::Conversion;
 use crate::config::field::Field;
+use crate::config::problems::{conflict, out_of_range};
 use crate::config::raw::poll::Mode;
 use crate::config::raw::{self, StoreKind};
 use crate::config::value::Size;
@@ -16,15 +17,16 @@ const MIN_DROPPED_BYTES: u64 = 64 << 20;
 
 impl Conversion<'_> {
     pub(super) fn limits(&mut self, limits: &raw::Limits) -> Option<Limits> {
-        let mut rate = RateLimit::default();
-        rate.events = self.positive(&limits.events_per_second, limits.events_per_second.value);
-        rate.bytes = self.positive(&limits.bytes_per_second, limits.bytes_per_second.value.map(|Size(bytes)| bytes));
+        let rate = RateLimit {
+            events: self.positive(&limits.events_per_second, limits.events_per_second.value),
+            bytes: self.positive(&limits.bytes_per_second, limits.bytes_per_second.value.map(|Size(bytes)| bytes)),
+        };
         let records = self.at_least_one(&limits.in_flight_records);
         let Size(bytes) = limits.in_flight_bytes.value;
         if bytes == 0 {
             self.error(
                 &limits.in_flight_bytes,
-                "[config_out_of_range] the limit must be at least 1 byte; use \"16MiB\" if unsure",
+                out_of_range("the limit must be at least 1 byte").hint("use \"16MiB\" if unsure"),
             );
             return None;
         }
@@ -54,11 +56,11 @@ impl Conversion<'_> {
             _ => {}
         }
         if let Some(obstacle) = drop_obstacle(file).filter(|_| section.drop_slot.value) {
-            self.error(&section.drop_slot, format!("[config_conflict] {obstacle}"));
+            self.error(&section.drop_slot, conflict(obstacle));
         }
         let warn_percent = u8::try_from(section.warn_percent.value).ok().filter(|percent| (1..=100).contains(percent));
         if warn_percent.is_none() {
-            self.error(&section.warn_percent, "[config_out_of_range] use a percentage from 1 to 100");
+            self.error(&section.warn_percent, out_of_range("use a percentage from 1 to 100"));
         }
         Some(Guard {
             max: if is_polling { rows } else { wal }.map(NonZeroU64::get),
@@ -86,12 +88,12 @@ impl Conversion<'_> {
         } else {
             return;
         };
-        self.error(field, format!("[config_conflict] {reason}"));
+        self.error(field, conflict(reason));
     }
 
     fn positive<T>(&mut self, field: &Field<T>, value: Option<u64>) -> Option<NonZeroU64> {
         if value == Some(0) {
-            self.error(field, "[config_out_of_range] the limit must be at least 1; for no limit, remove the key");
+            self.error(field, out_of_range("the limit must be at least 1").hint("for no limit, remove the key"));
         }
         NonZeroU64::new(value?)
     }

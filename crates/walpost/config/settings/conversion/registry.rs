@@ -13,6 +13,7 @@ use walpost_http::{Network, Roots, TlsFiles};
 use super::super::{files, rotation};
 use super::Conversion;
 use crate::config::field::Field;
+use crate::config::problems::{conflict, out_of_range};
 use crate::config::raw::events::{self as raw, OnMissingSubject, Subject};
 use crate::config::value::Text;
 use crate::registry::{Authorization, Registry, Server};
@@ -39,7 +40,7 @@ impl Conversion<'_> {
         let headers = self.confluent_headers(section);
         let version = section.version.value.map(|number| u32::try_from(number).unwrap_or(0));
         if version == Some(0) {
-            self.error(&section.version, "[config_out_of_range] versions start at 1; remove the key for the latest");
+            self.error(&section.version, out_of_range("versions start at 1").hint("remove the key for the latest"));
         }
         let strategy = match section.subject.value {
             Subject::Topic => Strategy::Topic,
@@ -56,7 +57,7 @@ impl Conversion<'_> {
         let raw::Registry { username, password, token, place, .. } = section;
         let (field, name, secret) = match &token.value {
             Some(_) if username.is_set() || password.is_set() => {
-                self.error(token, "[config_conflict] set either token, or username and password");
+                self.error(token, conflict("set either token, or username and password"));
                 return None;
             }
             Some(text) => (token, None, text.clone()),
@@ -78,7 +79,7 @@ impl Conversion<'_> {
         let raw::Registry { token_url, client_id, client_secret, place, .. } = section;
         if let Some(other) = [&section.token, &section.username, &section.password].into_iter().find(|key| key.is_set())
         {
-            self.error(other, "[config_conflict] the section also has keys for OAuth; keep only one kind of login");
+            self.error(other, conflict("the section also has keys for OAuth").hint("keep only one kind of login"));
             return None;
         }
         let Some(url) = Endpoint::parse_url(&self.required(token_url, *place)?.value) else {
@@ -128,7 +129,7 @@ impl Conversion<'_> {
         let mut path_in = |field: &Field<Option<Text>>| {
             let path = field.value.as_ref()?.value.clone();
             if url.is_some_and(|url| url.scheme_str() == Some("http")) && !section.token_url.is_set() {
-                self.error(field, "[config_conflict] the registry's URL starts with http, so TLS is off; use https");
+                self.error(field, conflict("the registry's URL starts with http, so TLS is off").hint("use https"));
             } else if let Err(cause) = self.env.can_read(Path::new(&path)) {
                 self.error(field, files::unreadable(Path::new(&path), &cause));
             }

@@ -7,6 +7,7 @@ use walpost_events::Key;
 
 use super::super::{Reconcile, Retention};
 use super::{Conversion, MAX_MILLIS};
+use crate::config::problems::{conflict, no_effect, out_of_range};
 use crate::config::raw::{self, StoreKind};
 use crate::destinations::SinkType;
 
@@ -25,17 +26,14 @@ impl Conversion<'_> {
         let usual = (2 * interval.unwrap_or_default()).max(Duration::from_hours(1));
         let window = self.optional_millis(&section.window_ms, 1000).unwrap_or(usual);
         if interval.is_some_and(|interval| window <= interval) {
-            self.error(&section.window_ms, "[config_conflict] some rows would never be compared; exceed interval_ms");
+            self.error(&section.window_ms, conflict("some rows would never be compared").hint("exceed interval_ms"));
         }
         if section.place.is_some() && !section.interval_ms.is_set() {
-            let reason = "[config_no_effect] the relay does not reconcile without interval_ms; set it";
+            let reason = no_effect("the relay does not reconcile without interval_ms").hint("set it");
             self.findings.warn("reconcile", section.place, reason);
         }
         if let Some(obstacle) = interval.and_then(|_| reconcile_obstacle(file)) {
-            self.error(
-                &section.interval_ms,
-                format!("[config_conflict] cannot reconcile: {obstacle}; remove this key"),
-            );
+            self.error(&section.interval_ms, conflict(format!("cannot reconcile: {obstacle}")).hint("remove this key"));
         }
         let ignored = section.ignore.value.0.clone();
         if let Some(unknown) = ignored.iter().find(|name| !IGNORABLE.contains(&name.as_str())) {
@@ -50,8 +48,11 @@ impl Conversion<'_> {
         let older_than = age.map_err(|reason| self.error(&section.older_than, reason)).ok();
         let is_polling = file.source.mode.value == raw::poll::Mode::Poll;
         if section.older_than.is_set() && !is_polling && file.checkpoint.store.value == StoreKind::Slot {
-            let reason = "[config_conflict] with checkpoint.store = \"slot\", walpost cannot notice a recreated or \
-                          advanced slot, so it cannot prove that a row was published; choose another store";
+            let reason = conflict(
+                "with checkpoint.store = \"slot\", walpost cannot notice a recreated or advanced slot, so it \
+                          cannot prove that a row was published",
+            )
+            .hint("choose another store");
             self.error(&section.older_than, reason);
         }
         if section.older_than.is_set() && file.outboxes.iter().any(|outbox| outbox.table_pattern.is_set()) {
@@ -62,7 +63,7 @@ impl Conversion<'_> {
         let interval = self.optional_millis(&section.interval_ms, 1000).unwrap_or(usual);
         let batch_rows = section.batch_rows.value;
         if !(1..=MAX_BATCH_ROWS).contains(&batch_rows) {
-            self.error(&section.batch_rows, format!("[config_out_of_range] use 1 to {MAX_BATCH_ROWS} rows"));
+            self.error(&section.batch_rows, out_of_range(format!("use 1 to {MAX_BATCH_ROWS} rows")));
         }
         let pause = self.millis(&section.pause_ms, 0, MAX_MILLIS);
         let archive = section.archive.value.as_ref().map(|path| PathBuf::from(&path.value));

@@ -1,11 +1,14 @@
 //! Collects the router's options from `[outbox.router]`, the plain keys of `[[outbox]]`, and the layout.
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::router::{Mapping, Router, Target};
 use walpost_core::util::topic_name;
 
 use super::Conversion;
 use crate::config::field::Field;
 use crate::config::finding::Place;
+use crate::config::problems::conflict;
 use crate::config::raw;
 use crate::config::raw::poll::Layout;
 use crate::config::value::{Property, Text};
@@ -63,15 +66,15 @@ impl Conversion<'_> {
             match find(&mut options, name) {
                 Some(Property { name, .. }) => self.error(
                     key,
-                    format!("[config_conflict] {name:?} under [outbox.router] sets the same; remove one of the two"),
+                    conflict(format!("{name:?} under [outbox.router] sets the same")).hint("remove one of the two"),
                 ),
                 None => options.push(option(name, &value, key.place)),
             }
         }
         let is_fixed = section.topic.value.as_ref().is_some_and(|topic| !topic.value.contains("{route"));
         if is_fixed && find(&mut options, "route.topic.regex").is_some() {
-            let reason = "[config_conflict] a value that does not match \"route.topic.regex\" would become the topic; \
-                          remove that option, or use {route}";
+            let reason = conflict("a value that does not match \"route.topic.regex\" would become the topic")
+                .hint("remove that option, or use {route}");
             self.error(&section.topic, reason);
         }
         let defaults = match layout {
@@ -103,7 +106,7 @@ impl Conversion<'_> {
     fn replacement(&mut self, key: &Field<Option<Text>>) -> Option<String> {
         let topic = &key.value.as_ref()?.value;
         if topic.contains(LOWER_ROUTE) && topic.contains("{route}") {
-            self.error(key, "[config_conflict] a topic has either {route} or {route|lower}; choose one");
+            self.error(key, conflict("a topic has either {route} or {route|lower}").hint("choose one"));
         }
         let template = topic.replace(LOWER_ROUTE, "{route}");
         let example = template.replace("{route}", "a").replace("{schema}", "a");
@@ -142,24 +145,26 @@ impl Conversion<'_> {
         let count =
             placements.filter(|placed| matches!(&placed.target, Target::Header(other) if **other == **name)).count();
         if name == "id" || count > 1 {
-            let reason = format!(
-                "[config_conflict] records already have the header {name:?}; choose another, or remove this key"
-            );
+            let reason = conflict(format!("records already have the header {name:?}"))
+                .hint("choose another, or remove this key");
             self.error(&section.type_header, reason);
         }
     }
 }
 
-fn header_name_error(name: &str, taken: &[&str]) -> Option<&'static str> {
+fn header_name_error(name: &str, taken: &[&str]) -> Option<Problem> {
     let is_among = |names: &[&str]| names.iter().any(|other| other.eq_ignore_ascii_case(name));
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
-        Some("a header's name needs visible ASCII characters, without spaces")
+        Some(Problem::new(
+            codes::CONFIG_INVALID_VALUE,
+            "a header's name needs visible ASCII characters, without spaces",
+        ))
     } else if is_among(&["id"]) {
-        Some("[config_conflict] records already have this header; choose its column with id_column")
+        Some(conflict("records already have this header").hint("choose its column with id_column"))
     } else if is_among(&["traceparent", "tracestate"]) {
-        Some("[config_conflict] records can already have this header; choose its column with trace_column")
+        Some(conflict("records can already have this header").hint("choose its column with trace_column"))
     } else if is_among(taken) || name.trim_start_matches('_').to_lowercase().starts_with("walpost") {
-        Some("[config_conflict] records can already have this header; choose another name")
+        Some(conflict("records can already have this header").hint("choose another name"))
     } else {
         None
     }

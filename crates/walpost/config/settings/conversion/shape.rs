@@ -9,6 +9,7 @@ use walpost_postgres::poll;
 
 use super::Conversion;
 use super::router_options::LOWER_ROUTE;
+use crate::config::problems::{conflict, missing_key, no_effect};
 use crate::config::raw::events::Steps;
 use crate::config::template::Content;
 use crate::config::{raw, time_format};
@@ -39,7 +40,7 @@ impl Conversion<'_> {
             shape.body = Some(section.body.value.0.clone());
         } else if shape.merges_payload {
             let reason =
-                "[config_conflict] there are no members to merge; list them in [outbox.body], or remove this key";
+                conflict("there are no members to merge").hint("list them in [outbox.body], or remove this key");
             self.error(&section.merge_payload, reason);
         }
         let pattern = &section.time_format.value.value;
@@ -47,8 +48,8 @@ impl Conversion<'_> {
         if shape != Shape::default() {
             shape.time_format = format;
         } else if section.time_format.is_set() {
-            let reason = "[config_no_effect] it applies only to placeholders in [outbox.body] and [outbox.headers]; \
-                          add one, or remove this key";
+            let reason = no_effect("it applies only to placeholders in [outbox.body] and [outbox.headers]")
+                .hint("add one, or remove this key");
             self.warn(&section.time_format, reason);
         }
         Shaped { shape, constant_headers }
@@ -58,7 +59,7 @@ impl Conversion<'_> {
         if section.body.value.0.is_empty() && !self.findings.has_error_under(&section.body.key) {
             self.error(
                 &section.body,
-                "[config_missing_key] the body has no members; add one such as data = \"{payload}\"",
+                missing_key("the body has no members").hint("add one such as data = \"{payload}\""),
             );
         }
         let mapping = router.mapping();
@@ -72,7 +73,7 @@ impl Conversion<'_> {
         } else {
             return;
         };
-        self.error(&section.body, format!("[config_conflict] {other} builds the value too; remove it"));
+        self.error(&section.body, conflict(format!("{other} builds the value too")).hint("remove it"));
     }
 
     pub(super) fn route_mapping(&mut self, section: &raw::Outbox) -> RouteMapping {
@@ -83,19 +84,19 @@ impl Conversion<'_> {
         };
         if mapping.lowers_case && has_option("route.topic.regex") {
             let reason =
-                "[config_conflict] {route|lower} does not work with \"route.topic.regex\"; remove one of the two";
+                conflict("{route|lower} does not work with \"route.topic.regex\"").hint("remove one of the two");
             self.error(&section.topic, reason);
         }
         if !section.topics.is_set() {
             return mapping;
         }
         if has_option("route.topic.regex") || section.regex_router.is_set() {
-            let reason = "[config_conflict] a regular expression would change the listed topics; list the final names, \
-                          and remove \"route.topic.regex\" and regex_router";
+            let reason = conflict("a regular expression would change the listed topics")
+                .hint("list the final names, and remove \"route.topic.regex\" and regex_router");
             self.error(&section.topics, reason);
         }
         if section.topics.value.0.is_empty() && !self.findings.has_error_under(&section.topics.key) {
-            self.error(&section.topics, "[config_missing_key] no route is listed; add one such as order = \"orders\"");
+            self.error(&section.topics, missing_key("no route is listed").hint("add one such as order = \"orders\""));
         }
         for listed in &section.topics.value.0 {
             if let Some(rule) = topic_name::broken_rule(&listed.value) {
@@ -111,8 +112,11 @@ impl Conversion<'_> {
     /// Rejects a body whose redaction rules would need the schema of the payload, while the registry has the body's.
     pub(super) fn check_encoded_body(&mut self, section: &raw::Outbox, steps: &Steps) {
         if section.body.is_set() && steps.registry.is_some() && steps.redact.iter().any(|rule| rule.path.is_set()) {
-            let reason = "[config_conflict] a path of [[outbox.redact]] describes the payload, but the registry's \
-                          schema describes the body, so a rule could miss its field; remove one of the three";
+            let reason = conflict(
+                "a path of [[outbox.redact]] describes the payload, but the registry's schema describes the \
+                          body, so a rule could miss its field",
+            )
+            .hint("remove one of the three");
             self.error(&section.body, reason);
         }
     }
@@ -129,10 +133,9 @@ impl Conversion<'_> {
                 if !changing.iter().any(|changing| *changing == column) {
                     continue;
                 }
-                let reason = format!(
-                    "[config_conflict] poll mode changes the column {column:?}, so a retry would get other bytes; \
-                     remove its placeholder, or give the poller another column under [poll.columns]"
-                );
+                let reason =
+                    conflict(format!("poll mode changes the column {column:?}, so a retry would get other bytes"))
+                        .hint("remove its placeholder, or give the poller another column under [poll.columns]");
                 if shape.body_names().contains(&name) {
                     self.error(&section.body, reason);
                 } else {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_postgres::wal::stream::Engine;
 use walpost_postgres::{ConnectionSettings, SlotName};
 
@@ -9,6 +11,7 @@ use super::super::{Source, adapters, files, rotation};
 use super::Conversion;
 use crate::config::field::Field;
 use crate::config::overrides::LIBPQ_SELECTORS;
+use crate::config::problems::{conflict, missing_key};
 use crate::config::raw;
 use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Names, Text};
@@ -96,8 +99,8 @@ impl Conversion<'_> {
                 Some("postgres://".to_owned())
             }
             None => {
-                let reason = "[config_missing_key] no database is configured; set \
-                              url = \"postgres://user@host:5432/database\", or set the variable DATABASE_URL";
+                let reason = missing_key("no database is configured")
+                    .hint("set url = \"postgres://user@host:5432/database\", or set the variable DATABASE_URL");
                 self.findings.error(&source.url.key, source.place, reason);
                 None
             }
@@ -121,14 +124,14 @@ impl Conversion<'_> {
         for (parameter, key, place) in keys {
             let is_reported_below = parameter == "password" && password_of(&url.value).is_some();
             if place.is_some() && !is_reported_below && has_parameter(&url.value, parameter) {
-                let reason = format!("[config_conflict] source.url also sets `{parameter}`; remove one of them");
+                let reason = conflict(format!("source.url also sets `{parameter}`")).hint("remove one of them");
                 self.findings.error(key, place, reason);
             }
         }
         if source.password_file.is_set() && password_of(&url.value).is_some() {
             self.error(
                 &source.password_file,
-                "[config_conflict] source.url also contains a password; remove one of them",
+                conflict("source.url also contains a password").hint("remove one of them"),
             );
         }
     }
@@ -140,9 +143,9 @@ impl Conversion<'_> {
         if command.value.trim().is_empty() {
             self.error(field, "the command is empty; set a command that prints the password, or remove this key");
         } else if source.password_file.is_set() {
-            self.error(field, "[config_conflict] source.password_file is also set; remove one of them");
+            self.error(field, conflict("source.password_file is also set").hint("remove one of them"));
         } else if source.url.value.as_ref().is_some_and(|url| has_parameter(&url.value, "password")) {
-            self.error(field, "[config_conflict] source.url also contains a password; remove one of them");
+            self.error(field, conflict("source.url also contains a password").hint("remove one of them"));
         }
     }
 
@@ -168,13 +171,13 @@ impl Conversion<'_> {
         if source.sslcert.is_set() && !has_key {
             self.error(
                 &source.sslcert,
-                "[config_missing_key] the client certificate has no private key; set source.sslkey too",
+                missing_key("the client certificate has no private key").hint("set source.sslkey too"),
             );
         }
         if source.sslkey.is_set() && !has_certificate {
             self.error(
                 &source.sslkey,
-                "[config_missing_key] the private key has no client certificate; set source.sslcert too",
+                missing_key("the private key has no client certificate").hint("set source.sslcert too"),
             );
         }
         has_key == has_certificate
@@ -189,9 +192,10 @@ impl Conversion<'_> {
         }
         for (index, name) in names.iter().enumerate() {
             let reason = if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains('\0') {
-                format!("{name:?} is not a valid publication name; use 1 to {MAX_NAME_BYTES} bytes")
+                Problem::new(codes::CONFIG_INVALID_VALUE, format!("{name:?} is not a valid publication name"))
+                    .hint(format!("use 1 to {MAX_NAME_BYTES} bytes"))
             } else if names.iter().take(index).any(|earlier| earlier == name) {
-                format!("[config_duplicate] {name:?} is listed twice; remove one")
+                Problem::new(codes::CONFIG_DUPLICATE, format!("{name:?} is listed twice")).hint("remove one")
             } else {
                 continue;
             };

@@ -95,8 +95,8 @@ pub(super) fn finding(settings: &Settings, sample: &Sample<'_>) -> Option<Findin
         shuffled += usize::from(!inserts.is_sorted_by_key(|insert| insert.time));
     }
     let message = format!(
-        "the application inserts the events of one transaction in the order of their IDs, and walpost publishes them in \
-         that order. For {shuffled} keys in {}, that is not the order of column \"{time}\"",
+        "the application inserts the events of one transaction in the order of their IDs, and walpost publishes them \
+         in that order. For {shuffled} keys in {}, that is not the order of column \"{time}\"",
         sample.description
     );
     let hint = "insert each event with a statement of its own, or generate IDs that increase within a transaction";

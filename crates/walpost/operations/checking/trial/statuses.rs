@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::oid;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 
@@ -12,6 +12,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::discovery;
 use walpost_postgres::admin::inspect::Table;
 use walpost_postgres::client::sql;
+use walpost_postgres::json_fields::ColumnPath;
 use walpost_postgres::poll::{Options, Statuses};
 use walpost_postgres::sample::{ValueSearch, is_zero_time, newest_rows};
 
@@ -148,7 +149,8 @@ impl StatusSample {
             return Ok(None);
         }
         let mut values = BTreeSet::from_iter(discovery::first_values(sql, table, column, FIRST_ROWS).await?);
-        let found = ValueSearch { table, path: column, pages }.unlisted(sql, &self.options.ignored_statuses).await?;
+        let path = &ColumnPath::whole(column);
+        let found = ValueSearch { table, path, pages }.unlisted(sql, &self.options.ignored_statuses).await?;
         values.extend(
             found.iter().map(|value| if self.is_padded { value.trim_end_matches(' ') } else { value }.to_owned()),
         );

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use walpost_core::codes;
 use walpost_core::dlq::admin::{Affected, CauseKind, Filter, Selection, State};
+use walpost_core::dlq::deferral::Deferred;
 use walpost_core::problem::Problem;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::admin::tally;
@@ -26,8 +27,8 @@ pub(crate) struct OpenDeadLetters {
     pub(super) marked: u64,
     /// Whether the relay can process a mark, or an open Kafka transaction hides some.
     pub(super) is_changing: bool,
-    /// The reason of a deferred row, if there is one.
-    pub(super) deferred: Option<String>,
+    /// What a deferred row waits for, if there is one.
+    pub(super) deferred: Option<Deferred>,
 }
 
 impl OpenDeadLetters {
@@ -65,7 +66,7 @@ impl OpenDeadLetters {
     async fn deferred(sql: &sql::Session, settings: &Settings) -> Result<Option<Self>, SetupError> {
         let routes = tally(sql, settings.name()).await.map_err(|error| SetupError::Dlq(error.into()))?.routes;
         let marked = routes.iter().map(|route| route.rows).sum();
-        let deferred = routes.into_iter().find_map(|route| route.reason);
+        let deferred = routes.iter().find_map(|route| Deferred::from_stored(route.reason.as_deref()?));
         Ok((marked > 0).then(|| Self { marked, is_changing: true, deferred, ..Self::default() }))
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use walpost_core::diagnostics::route_error::RouteError;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Begin, Message, ParseError};
 use walpost_core::wal::preview::Preview;
@@ -25,7 +26,6 @@ use walpost_postgres::wal::temporary::scan::{Scan, complete_record, end_of_commi
 use super::{Look, Unsettled};
 use crate::backends::factory;
 use crate::config::Settings;
-use crate::exit::CommandError;
 use crate::operations::error::SetupError;
 use crate::operations::monitoring::slot_copy;
 use crate::operations::reconfiguring::switch;
@@ -66,7 +66,7 @@ pub(super) struct SlotWatch {
 
 enum Search {
     Found { begin: Begin, is_large: bool },
-    Failed { reason: String, from: Lsn, retry_at: Instant },
+    Failed { reason: Hint, from: Lsn, retry_at: Instant },
 }
 
 impl SlotWatch {
@@ -96,7 +96,7 @@ impl SlotWatch {
         let usage = usage(sql, settings.slot()).await?;
         // A fill records its start before it creates the slot, so this is read second.
         if unfinished::exists(sql, settings).await? {
-            let oldest = Some(Unsettled::Unknown("a fill has not finished".to_owned()));
+            let oldest = Some(Unsettled::Unknown(Hint::new("a fill has not finished")));
             return Ok(Look { has_advanced: false, oldest });
         }
         // The rest has no commit, or a failover has discarded it.
@@ -136,7 +136,8 @@ impl SlotWatch {
             let age = repair::now(sql).await?.since(committed_at).unwrap_or_default();
             Some(Unsettled::Event { commit_lsn: settled, age, hides_progress: false })
         } else if own.is_some() || is_reporting || is_early {
-            Some(Unsettled::Unknown(format!("events may be waiting in the WAL from {settled} to {}", self.end)))
+            let line = format!("events may be waiting in the WAL from {settled} to {}", self.end);
+            Some(Unsettled::Unknown(Hint::new(line)))
         } else {
             self.oldest(sql, settings, settled).await?
         };
@@ -170,7 +171,7 @@ impl SlotWatch {
         if !is_current {
             let started_at = Instant::now();
             self.search = search(sql, settings, settled, self.end).await.unwrap_or_else(|error| {
-                let reason = search_failure(error);
+                let reason = search_failure(&error);
                 let retry_at = Instant::now() + (started_at.elapsed() * RETRY_FACTOR).max(MIN_RETRY_DELAY);
                 Some(Search::Failed { reason, from: settled, retry_at })
             });
@@ -192,12 +193,14 @@ impl SlotWatch {
 }
 
 /// Says why a search has failed. It suggests no grant, because a role with `REPLICATION` can read every table.
-fn search_failure(error: SetupError) -> String {
+fn search_failure(error: &SetupError) -> Hint {
     match error {
         SetupError::Postgres(error) if error.is_denied() => {
-            "this role may not decode the WAL, which would show the oldest waiting event".to_owned()
+            Hint::new("this role may not decode the WAL, which would show the oldest waiting event")
         }
-        error => format!("this command cannot decode a temporary copy of the slot: {}", CommandError::from(error)),
+        error => {
+            Hint::new("this command cannot decode a temporary copy of the slot: ").append(error.problem().to_line())
+        }
     }
 }
 

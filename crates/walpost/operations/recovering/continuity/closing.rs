@@ -13,6 +13,7 @@ use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::{long_reads, sql};
 use walpost_postgres::continuity::{GapRows, await_writers, may_be_truncated};
+use walpost_postgres::json_fields::ColumnPath;
 use walpost_postgres::own_records::statistics;
 use walpost_postgres::retention::leaves::leaves;
 use walpost_postgres::retention::proof::Proof;
@@ -49,7 +50,7 @@ struct GapInTables {
 #[derive(Debug)]
 struct TableWithGap {
     table: Table,
-    id_path: String,
+    id_path: ColumnPath,
     rows: GapRows,
 }
 

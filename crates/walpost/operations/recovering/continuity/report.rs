@@ -2,7 +2,7 @@
 
 use walpost_core::codes;
 use walpost_core::continuity::{Certainty, Change, Obstacle, OpenGap, PlanNotice};
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::log_finding;
@@ -12,8 +12,8 @@ use crate::hint::quoted;
 use crate::output::{self, counted};
 
 /// A slot's `catalog_xmin` advances when its reader confirms later WAL.
-const LET_THE_READER_PASS: &str = "if a connector or a relay still publishes this table from the slot, let it run until \
-                                   this warning ends. Only then switch to this file";
+const LET_THE_READER_PASS: &str = "if a connector or a relay still publishes this table from the slot, let it run \
+                                   until this warning ends. Only then switch to this file";
 
 /// What decides which commands can end a gap.
 #[derive(Debug, Clone)]
@@ -62,12 +62,12 @@ fn message(change: Change) -> &'static str {
         }
         Change::PublicationReplaced => "the publication was replaced, and rows may have missed the stream in between",
         Change::PublicationAltered => {
-            "the publication's options, owner or name were set. Rows are missing only if it omitted this table's inserts \
-             for a while before that"
+            "the publication's options, owner or name were set. Rows are missing only if it omitted this table's \
+             inserts for a while before that"
         }
         Change::NewerThanBacklog => {
-            "the publication, its options or the table's membership may be newer than rows in the slot. PostgreSQL does \
-             not send such rows to the relay, so their events may be missing"
+            "the publication, its options or the table's membership may be newer than rows in the slot. PostgreSQL \
+             does not send such rows to the relay, so their events may be missing"
         }
         Change::Moved => {
             "the table was moved between schemas. Rows are missing only if they were inserted while its schema was not \
@@ -78,8 +78,8 @@ fn message(change: Change) -> &'static str {
              unlogged for a while before that"
         }
         Change::Reattached => {
-            "a partition was detached and attached again. Rows are missing only if they were inserted into it in between, \
-             or it was unlogged"
+            "a partition was detached and attached again. Rows are missing only if they were inserted into it in \
+             between, or it was unlogged"
         }
         Change::BeforeSlot => "events were written before the replication slot existed, so they are not published",
         Change::MaybeBeforeSlot => {
@@ -106,7 +106,7 @@ pub(crate) fn finding(open: &OpenGap, circumstances: &Circumstances) -> Finding 
     let details = &open.gap.details;
     let mut finding = describe(&open.table, details.change, details.certainty);
     if let Some(since) = open.gap.known_start() {
-        finding.message += &format!(" (at {} or later)", since.to_rfc3339());
+        finding.what += &format!(" (at {} or later)", since.to_rfc3339());
     }
     finding.also(remedy(open, circumstances))
 }

@@ -1,4 +1,4 @@
-//! Reads the facts about a gap, has [`plan`] decide on them, and keeps the messages.
+//! Reads the facts about a gap, has [`plan`] decide on them, and keeps the problems.
 //!
 //! A fill reads each table twice. The first read precedes every change, so that a refusal changes nothing. The second
 //! runs in the new slot's snapshot, and returns new counts together with the rows.
@@ -43,9 +43,9 @@ const STATISTICS_WAIT: Duration = Duration::from_secs(2);
 const STATISTICS_STEP: Duration = Duration::from_millis(100);
 
 /// Why a fill cannot write its checkpoint.
-fn no_table() -> Hint {
+fn no_table() -> Problem {
     let hint = Hint::new("run ").walpost("init").text(" first, then ").walpost("repair --fill --since TIME");
-    Problem::new(codes::CHECKPOINT_TABLE_MISSING, "the table walpost.checkpoint does not exist").hint(hint).to_line()
+    Problem::new(codes::CHECKPOINT_TABLE_MISSING, "the table walpost.checkpoint does not exist").hint(hint)
 }
 
 /// The result of analyzing the gap.
@@ -55,9 +55,9 @@ pub(crate) struct LossAnalysis {
     pub(crate) since: Option<Timestamp>,
     pub(crate) outboxes: Vec<OutboxAnalysis>,
     /// The errors of the set-up, and what else the operator should know apart from the plan.
-    pub(crate) obstacles: Vec<Hint>,
-    pub(super) notes: Vec<Hint>,
-    pub(crate) reused_ids: Vec<Hint>,
+    pub(crate) obstacles: Vec<Problem>,
+    pub(super) notes: Vec<Problem>,
+    pub(crate) reused_ids: Vec<Problem>,
     /// The tables that an unfinished backfill publishes instead of the fill.
     pub(crate) deferred: Vec<TableName>,
     /// Whether some outboxes are missing from `outboxes`.
@@ -154,14 +154,14 @@ impl LossAnalysis {
     }
 
     /// Returns every reason why the gap cannot be filled.
-    pub(crate) fn reasons(&self, fill: &Fill) -> Vec<Hint> {
+    pub(crate) fn reasons(&self, fill: &Fill) -> Vec<Problem> {
         let options = Fill { rows_are_kept: true, ..fill.clone() }.arguments();
         let arguments = ["repair --fill", &options].concat();
         let consent = Hint::new("to fill with the rows that remain, run: ").walpost(arguments);
         let mut reasons = self.obstacles.clone();
         for (concern, problem) in &self.plan.concerns {
             if concern.prevents_fill(fill.rows_are_kept) {
-                let reason = problem.to_line();
+                let reason = problem.clone();
                 reasons.push(if concern.needs_consent() { reason.also(consent.clone()) } else { reason });
             }
         }
@@ -175,17 +175,17 @@ impl LossAnalysis {
     }
 
     /// Returns the ways in which consumers may miss events, or get them out of order.
-    pub(crate) fn warnings(&self) -> Vec<Hint> {
-        self.messages(&self.reused_ids, &[Effect::Loss, Effect::Reordering])
+    pub(crate) fn warnings(&self) -> Vec<Problem> {
+        self.with_planned(&self.reused_ids, &[Effect::Loss, Effect::Reordering])
     }
 
-    pub(crate) fn notes(&self) -> Vec<Hint> {
-        self.messages(&self.notes, &[Effect::Note])
+    pub(crate) fn notes(&self) -> Vec<Problem> {
+        self.with_planned(&self.notes, &[Effect::Note])
     }
 
-    fn messages(&self, own: &[Hint], effects: &[Effect]) -> Vec<Hint> {
+    fn with_planned(&self, own: &[Problem], effects: &[Effect]) -> Vec<Problem> {
         let planned = self.plan.concerns.iter().filter(|(concern, _)| effects.contains(&concern.effect()));
-        own.iter().cloned().chain(planned.map(|(_, problem)| problem.to_line())).collect()
+        own.iter().cloned().chain(planned.map(|(_, problem)| problem.clone())).collect()
     }
 
     /// Returns the number of rows in the gap, if it is known for every outbox.
@@ -235,7 +235,7 @@ impl LossAnalysis {
         }
         match self.since {
             Some(since) => self.notes.extend(start::earlier_note(diagnosis, fill, since)),
-            None => self.obstacles.push(Hint::new(start::unknown(diagnosis))),
+            None => self.obstacles.push(start::unknown(diagnosis)),
         }
         let mut errors = missing_privileges(settings, diagnosis).await?;
         errors.extend(diagnosis.publication_problem(settings));
@@ -243,7 +243,7 @@ impl LossAnalysis {
         errors.extend(support::hidden_erasures(sql).await?);
         self.refuse(&errors);
         let reused = reused_ids::after_lost_commits(sql, &diagnosis.configured, server, stored.as_ref()).await?;
-        self.reused_ids.extend(reused.iter().map(Finding::to_line));
+        self.reused_ids.extend(reused.into_iter().map(Problem::from));
         Ok(())
     }
 
@@ -269,10 +269,9 @@ impl LossAnalysis {
         self.refuse(&schema_check::mismatches(outbox, shape, publications));
         if let Some(by) = by.filter(|_| gap.columns.time.is_none()) {
             self.is_partial = true;
-            self.obstacles.push(Hint::new(format!(
-                "[fill_time_column_invalid] {name} has no column \"{by}\" of type timestamp or timestamptz; choose \
-                 another column with --by COLUMN"
-            )));
+            let what = format!("{name} has no column \"{by}\" of type timestamp or timestamptz");
+            let hint = "choose another column with --by COLUMN";
+            self.obstacles.push(Problem::new(codes::FILL_TIME_COLUMN_INVALID, what).hint(hint));
             return Ok(());
         }
         // An unfinished fill may have been asked to start earlier.
@@ -290,17 +289,18 @@ impl LossAnalysis {
                 discarded::drops(sql, settings, outbox, &gap.table, shape).await?.as_ref().map(Drops::in_table);
         }
         if let erased @ 1.. = ErasedIds::load(sql, &gap.table).await?.count() {
-            self.notes.push(Hint::new(format!(
-                "[erased_events_skipped] the fill skips any rows of {name} with the IDs of the {erased} erased events. \
-                 If the table's IDs have been restarted since, first delete its rows from walpost.erased"
-            )));
+            let what = format!(
+                "the fill skips any rows of {name} with the IDs of the {erased} erased events. If the table's \
+                         IDs have been restarted since, first delete its rows from walpost.erased"
+            );
+            self.notes.push(Problem::new(codes::ERASED_EVENTS_SKIPPED, what));
         }
         self.outboxes.push(analysis);
         Ok(())
     }
 
     fn refuse(&mut self, errors: &[Finding]) {
-        self.obstacles.extend(errors.iter().map(Finding::to_line));
+        self.obstacles.extend(errors.iter().map(Problem::from));
     }
 }
 

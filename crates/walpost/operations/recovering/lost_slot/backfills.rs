@@ -4,7 +4,8 @@
 //! fill therefore leaves such a table to the backfill. The backfill starts again, because those rows may sort before
 //! its cursor.
 
-use walpost_core::problem::hint::Hint;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
@@ -23,7 +24,7 @@ pub(crate) async fn defer(
         let pending = match pending {
             Ok(pending) => pending,
             Err(finding) => {
-                analysis.obstacles.push(finding.to_line());
+                analysis.obstacles.push(finding.into());
                 continue;
             }
         };
@@ -31,10 +32,11 @@ pub(crate) async fn defer(
         if let Some(outbox) = analysis.outboxes.iter_mut().find(|outbox| outbox.gap.table.name == *name) {
             outbox.gap.columns.is_backfilled.clone_from(&pending.backfill.selection.condition);
         }
-        analysis.notes.push(Hint::new(format!(
-            "[fill_backfill_unfinished] the backfill of {name} has not finished, so the fill leaves that table to it. \
-             The relay starts the backfill again, with duplicates, and publishes the rows of the gap in its order"
-        )));
+        let what = format!(
+            "the backfill of {name} has not finished, so the fill leaves that table to it. The relay starts \
+                     the backfill again, with duplicates, and publishes the rows of the gap in its order"
+        );
+        analysis.notes.push(Problem::new(codes::FILL_BACKFILL_UNFINISHED, what));
         analysis.deferred.push(name.clone());
     }
     Ok(())

@@ -6,8 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use walpost_core::codes;
 use walpost_core::dlq::DeadLetteredRows;
-use walpost_core::dlq::admin::{Filter, Listed, State};
+use walpost_core::dlq::admin::{Filter, Listed, State, Unreadable};
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::Reason;
 use walpost_postgres::client::sql;
@@ -16,23 +18,18 @@ use crate::backends::dlq::{self, drop_owner};
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::rows::dead_letters::{Heads, reason_of};
 
 /// Returns the note about skipped dead letters.
-pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<Hint>, CommandError> {
+pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<Problem>, CommandError> {
     if !settings.dead_letter().is_used() {
         return Ok(None);
     }
     let count = skipped(&AnyDlqAdmin::open(settings).await?).await?.len();
-    Ok((count > 0).then(|| {
-        Hint::new(format!(
-            "[fill_skips_dead_letters] the fill skips any rows in the gap that belong to open or dropped dead letters \
-             ({count}); to list them, run: "
-        ))
-        .walpost("dlq list --state unmarked,dropped")
-    }))
+    let what = format!("the fill skips any rows in the gap that belong to open or dropped dead letters ({count})");
+    let hint = Hint::new("to list them, run: ").walpost("dlq list --state unmarked,dropped");
+    Ok((count > 0).then(|| Problem::new(codes::FILL_SKIPS_DEAD_LETTERS, what).hint(hint)))
 }
 
 /// Returns the rows to skip, apart from the dropped ones that have a record.
@@ -43,14 +40,7 @@ pub(crate) async fn rows(sql: &sql::Session, settings: &Settings) -> Result<Dead
     }
     let mut admin = AnyDlqAdmin::open(settings).await?;
     if let Some(entry) = admin.unreadable().first() {
-        let message = format!(
-            "[dlq_entry_unreadable] cannot read dead letter {}, so the fill cannot identify the row to skip: {}; to \
-             drop it, run: {}",
-            entry.id,
-            entry.reason,
-            command(&format!("dlq drop --id {} --yes", entry.id))
-        );
-        return Err(CommandError::with_message(Exit::CheckpointRefused, message).into());
+        return Err(CommandError::new(Exit::CheckpointRefused, unreadable(entry)).into());
     }
     for identity in admin.filled_identities().await? {
         rows.reserve(identity);
@@ -69,6 +59,12 @@ pub(crate) async fn rows(sql: &sql::Session, settings: &Settings) -> Result<Dead
         }
     }
     Ok(rows)
+}
+
+fn unreadable(entry: &Unreadable) -> Problem {
+    let what = format!("cannot read dead letter {}, so the fill cannot identify the row to skip", entry.id);
+    let problem = Problem::new(codes::DLQ_ENTRY_UNREADABLE, what).caused_by(entry.reason.clone());
+    problem.also(Hint::new("to drop it, run: ").walpost(format!("dlq drop --id {} --yes", entry.id)))
 }
 
 /// An entry whose row a fill skips.

@@ -1,5 +1,7 @@
 //! Finds the time at which a gap starts.
 
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
@@ -49,52 +51,52 @@ fn settled(diagnosis: &Diagnosis) -> Option<Timestamp> {
 }
 
 /// Explains why the start of the gap is unknown.
-fn unknown_start_reason(diagnosis: &Diagnosis) -> &'static str {
+fn unknown_start_reason(diagnosis: &Diagnosis) -> Problem {
+    let needs_since = |what: &str| Problem::new(codes::FILL_SINCE_NEEDED, what);
     match &diagnosis.state {
         StartState::Resume { .. } | StartState::ResumePromoted { .. } => {
-            "[fill_no_gap] there is no gap to fill: the slot and the checkpoint show no missing rows, so republishing \
-             rows needs a start time"
+            Problem::new(codes::FILL_NO_GAP, "there is no gap to fill")
+                .cause("the slot and the checkpoint show no missing rows, so republishing rows needs a start time")
         }
-        StartState::Promoted { .. } => {
-            "[fill_since_needed] the fill needs the time of the promotion: the checkpoint's time comes from the \
-             former primary, and this server has committed its own rows since it was promoted"
-        }
+        StartState::Promoted { .. } => needs_since("the fill needs the time of the promotion").cause(
+            "the checkpoint's time comes from the former primary, and this server has committed its own rows \
+                    since it was promoted",
+        ),
         StartState::Future { .. }
         | StartState::TimelineBehind { .. }
         | StartState::OtherSystem { .. }
         | StartState::OtherCheckpoint { .. } => {
-            "[fill_since_needed] the fill needs the time at which this server's history began: the checkpoint's time \
-             comes from a different WAL history"
+            needs_since("the fill needs the time at which this server's history began")
+                .cause("the checkpoint's time comes from a different WAL history")
         }
         _ if diagnosis.stored.is_none() => {
-            "[fill_since_needed] the start of the gap is unknown: there is no checkpoint"
+            needs_since("the start of the gap is unknown").cause("there is no checkpoint")
         }
-        _ => {
-            "[fill_since_needed] the start of the gap is unknown: no row has been settled yet, so the checkpoint has \
-             no commit time"
-        }
+        _ => needs_since("the start of the gap is unknown")
+            .cause("no row has been settled yet, so the checkpoint has no commit time"),
     }
 }
 
 /// Returns the obstacle of a fill whose start is unknown.
-pub(super) fn unknown(diagnosis: &Diagnosis) -> String {
-    let latest = settled(diagnosis).map(|settled| {
-        format!(
-            ". The fill starts no later than the checkpoint's last commit, {}, minus the margin",
-            settled.to_rfc3339()
-        )
-    });
-    format!("{}; give the start time with --since TIME{}", unknown_start_reason(diagnosis), latest.unwrap_or_default())
+pub(super) fn unknown(diagnosis: &Diagnosis) -> Problem {
+    let mut hint = Hint::new("give the start time with --since TIME");
+    if let Some(settled) = settled(diagnosis) {
+        let time = settled.to_rfc3339();
+        hint = hint
+            .text(format!(". The fill starts no later than the checkpoint's last commit, {time}, minus the margin"));
+    }
+    unknown_start_reason(diagnosis).hint(hint)
 }
 
 /// Returns a note if the fill starts before the time of `--since`.
-pub(super) fn earlier_note(diagnosis: &Diagnosis, fill: &Fill, since: Timestamp) -> Option<Hint> {
-    let note = format!(
-        "[fill_older_rows] the fill starts earlier than {}: the checkpoint shows that rows may be unpublished since {} \
-         minus the margin, and recreating the slot discards the WAL that it retains; to use your time anyway, first \
-         run: ",
-        fill.since.filter(|requested| *requested != since)?.to_rfc3339(),
+pub(super) fn earlier_note(diagnosis: &Diagnosis, fill: &Fill, since: Timestamp) -> Option<Problem> {
+    let requested = fill.since.filter(|requested| *requested != since)?;
+    let what = format!("the fill starts earlier than {}", requested.to_rfc3339());
+    let cause = format!(
+        "the checkpoint shows that rows may be unpublished since {} minus the margin, and recreating the slot discards \
+         the WAL that it retains",
         settled(diagnosis)?.to_rfc3339(),
     );
-    Some(Hint::new(note).walpost("checkpoint forget"))
+    let hint = Hint::new("to use your time anyway, first run: ").walpost("checkpoint forget");
+    Some(Problem::new(codes::FILL_OLDER_ROWS, what).cause(cause).hint(hint))
 }

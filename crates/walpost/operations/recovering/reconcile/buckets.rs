@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, BufWriter, Read as _, Seek as _, Write as _};
 
 use bytes::{Buf as _, BufMut as _, TryGetError};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 use walpost_core::rows::Reason;
 use walpost_core::wal::inserts::RowKey;
@@ -163,13 +165,12 @@ impl Buckets {
 }
 
 fn failed(error: &io::Error) -> CommandError {
-    let message = format!(
-        "[temporary_file_failed] cannot use a temporary file in {}: {error}; set TMPDIR to a writable directory with \
-         250 bytes of free space for each event, and allow {} open files",
-        std::env::temp_dir().display(),
+    let what = format!("cannot use a temporary file in {}", std::env::temp_dir().display());
+    let hint = format!(
+        "set TMPDIR to a writable directory with 250 bytes of free space for each event, and allow {} open files",
         2 * COUNT
     );
-    CommandError::with_message(Exit::Unexpected, message)
+    CommandError::new(Exit::Unexpected, Problem::new(codes::TEMPORARY_FILE_FAILED, what).cause(error).hint(hint))
 }
 
 #[cfg(test)]

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use walpost_core::codes;
 use walpost_core::matching::{Pairing, pair};
+use walpost_core::problem::Problem;
 use walpost_core::rows::State;
 use walpost_core::table::TableName;
 use walpost_core::wal::inserts::RowKey;
@@ -77,12 +79,10 @@ impl Matcher<'_> {
             })
             .partition(|entry| matches!(entry.source, Source::Record { .. }));
         if let Some(row) = rows.get(MAX_ROWS_PER_ID) {
-            let message = format!(
-                "[reconcile_id_not_unique] cannot match rows with records: over {MAX_ROWS_PER_ID} rows have the id \
-                 {:?}; set id_column to a unique column",
-                row.label
-            );
-            return Err(CommandError::with_message(Exit::Configuration, message));
+            let problem = Problem::new(codes::RECONCILE_ID_NOT_UNIQUE, "cannot match rows with records")
+                .cause(format!("over {MAX_ROWS_PER_ID} rows have the id {:?}", row.label))
+                .hint("set id_column to a unique column");
+            return Err(CommandError::new(Exit::Configuration, problem));
         }
         let is_in_flight = has(Source::InFlight);
         let is_pending = |row: &&Entry| row.row().is_some_and(|row| row.in_table.state() == State::Pending);

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::record::{Header, Record};
 use walpost_sink::{ErrorKind, Reader, Removals, SendError, Stored};
 
 use crate::compare::{self, Fingerprint};
 use crate::config::settings::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
 use crate::operations::checking::sink_check;
 
 /// The records that a reader may be ahead of the comparison.
@@ -39,7 +41,7 @@ pub(super) struct Unverifiable {
     /// By topic, the time of the latest such row, in Unix milliseconds.
     pub(super) until: BTreeMap<u32, i64>,
     /// The reason for each topic.
-    pub(super) notes: Vec<String>,
+    pub(super) notes: Vec<Problem>,
 }
 
 impl Topics {
@@ -53,13 +55,9 @@ impl Topics {
         {
             return Ok(Self::Other(reader));
         }
-        let message = format!(
-            "[config_conflict] cannot reconcile: walpost cannot read events back from the {} sink; to send events \
-             again without comparing, use {}",
-            settings.sink_type(),
-            command("replay")
-        );
-        Err(CommandError::with_message(Exit::Configuration, message))
+        let what = format!("cannot reconcile: walpost cannot read events back from the {} sink", settings.sink_type());
+        let hint = Hint::new("to send events again without comparing, use ").walpost("replay");
+        Err(CommandError::new(Exit::Configuration, Problem::new(codes::CONFIG_CONFLICT, what).hint(hint)))
     }
 
     /// A mistyped topic must not look like one without a difference.
@@ -72,8 +70,8 @@ impl Topics {
                 Self::Other(reader) => Arc::clone(reader).removals(topic.clone()).await.map_err(read_error)?.is_some(),
             };
             if !exists {
-                let message = format!("[topic_missing] the topic \"{topic}\" does not exist; correct --topic");
-                return Err(CommandError::usage(message));
+                let missing = Problem::new(codes::TOPIC_MISSING, format!("the topic \"{topic}\" does not exist"));
+                return Err(CommandError::usage(missing.hint("correct --topic")));
             }
         }
         Ok(())
@@ -130,11 +128,10 @@ impl Topics {
                 Removals::Any(cause) => (i64::MAX, cause),
             };
             unverifiable.until.insert(*number, until);
-            unverifiable.notes.push(format!(
-                "[reconcile_unverifiable] an event that is not in {topic} may still have been published: {cause}; \
-                 --publish-missing leaves such events out, because an old event could replace a newer one; to publish \
-                 them, add --include-unverifiable"
-            ));
+            let what = format!("an event that is not in {topic} may still have been published");
+            let hint = "--publish-missing leaves such events out, because an old event could replace a newer one; to \
+                        publish them, add --include-unverifiable";
+            unverifiable.notes.push(Problem::new(codes::RECONCILE_UNVERIFIABLE, what).cause(cause).hint(hint));
         }
         Ok(unverifiable)
     }
@@ -177,9 +174,8 @@ fn neutral_name(header: &str) -> String {
     header.strip_prefix("ce-").map_or_else(|| header.to_owned(), |attribute| format!("ce_{attribute}"))
 }
 
-#[allow(clippy::needless_pass_by_value, reason = "it is an argument of map_err")]
 fn read_error(error: SendError) -> CommandError {
     let is_refused = matches!(error.kind, ErrorKind::Denied | ErrorKind::RouteClosed);
     let exit = if is_refused { Exit::SinkRefused } else { Exit::Unreachable };
-    CommandError::with_message(exit, error.message.to_string())
+    CommandError::new(exit, error.message)
 }

@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::table::TableName;
 use walpost_postgres::Error;
 use walpost_postgres::admin::inspect;
@@ -35,11 +37,11 @@ pub(super) async fn wait(
     sql: &sql::Session,
     tables: &[TableName],
     deadline: Instant,
-    report: impl Fn(&str),
+    report: impl Fn(&Problem),
 ) -> Result<(), Error> {
     let mut open = inspect::writers(sql, tables).await?;
     if !open.is_empty() {
-        report(&format!("[waiting_for_writers] waiting for {}", describe(tables, &open)));
+        report(&Problem::new(codes::WAITING_FOR_WRITERS, format!("waiting for {}", describe(tables, &open))));
     }
     loop {
         if Instant::now() >= deadline {
@@ -63,15 +65,8 @@ fn describe(tables: &[TableName], writers: &[Writer]) -> String {
 
 /// The server's lock timeout, with the details that the server leaves out.
 fn timed_out(tables: &[TableName], writers: &[Writer]) -> Error {
-    let error = ServerError {
-        sqlstate: Some(LOCK_NOT_AVAILABLE.to_owned()),
-        message: format!(
-            "[writers_timeout] could not get a lock within {} s because of {}",
-            LIMIT.as_secs(),
-            describe(tables, writers)
-        ),
-        detail: None,
-        hint: Some("the publication is unchanged; end those transactions or pause the writers, then retry".to_owned()),
-    };
+    let what = format!("could not get a lock within {} s because of {}", LIMIT.as_secs(), describe(tables, writers));
+    let hint = "the publication is unchanged; end those transactions or pause the writers, then retry";
+    let error = ServerError::raised(LOCK_NOT_AVAILABLE, Problem::new(codes::WRITERS_TIMEOUT, what).hint(hint));
     Error::Server { phase: Phase::Query, error }
 }

@@ -59,9 +59,11 @@ async fn transactional_sink_writes_dead_letters_and_retries_when_full() {
 async fn failed_dlq_write_aborts_transaction() {
     let mut fixture = transactional();
     fixture.stream.frames = bad_rows(1).into();
-    fixture.broker.dlq_failure = Some(Failure::new(Class::Sink, "no room on the disk"));
+    fixture.broker.dlq_failure = Some(Failure::new(Class::Sink, problem("no room on the disk")));
     let driven = fixture.run(|| Checkpointer::of_sink(template()), pending(), pending()).await;
-    assert!(matches!(&driven.end.cause, Cause::Aborted(None, failure) if failure.reason == "no room on the disk"));
+    assert!(
+        matches!(&driven.end.cause, Cause::Aborted(None, failure) if failure.problem.what == "no room on the disk")
+    );
     assert_eq!((driven.end.position, driven.end.needs_reset), (Lsn::new(START), true));
 }
 
@@ -105,7 +107,7 @@ async fn unreadable_requests_are_reported_and_do_not_block_writes() {
         let stop = until(move || {
             let snapshot = status.read();
             let unread = snapshot.marks_unread.and_then(|(reason, _)| reason);
-            if unread.as_deref() == Some("the DLQ store is unreachable; restart it") {
+            if unread.as_deref() == Some(&fakes::DlqError.into()) {
                 let stream = snapshot.link.unwrap();
                 assert_eq!(stream.view.stall_reason, None, "a failed poll must not hold rows");
                 operator.failing_polls.set(0);
@@ -132,8 +134,8 @@ async fn hold_reason_includes_store_remedy() {
     let is_reported = move || {
         let hold = status.read().link.and_then(|stream| stream.view.stall_reason);
         hold.is_some_and(|failure| {
-            failure.reason.starts_with("[dlq_store_failed]")
-                && failure.reason.ends_with("the DLQ store is unreachable; restart it")
+            failure.problem.to_string().starts_with("[dlq_store_failed]")
+                && failure.problem.to_string().ends_with("the DLQ store is unreachable; restart it")
         })
     };
     let driven = fixture.run(healthy_store, until(is_reported), pending()).await;
@@ -179,7 +181,7 @@ fn some_entry() -> DeadLetter {
         table: TableName { schema: "public".to_owned(), table: "outbox".to_owned() },
         parking_key: None,
         event_id: None,
-        cause: dlq::Cause::Row("it is bad".to_owned()),
+        cause: dlq::Cause::Row(problem("it is bad").into()),
         record: None,
         row: dlq::Row::default(),
     }

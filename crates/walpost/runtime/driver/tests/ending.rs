@@ -85,8 +85,8 @@ async fn checkpoint_writer_exit_ends_connection() {
 #[tokio::test]
 async fn fatal_sink_error_ends_session_before_any_record() {
     let mut fixture = Fixture::new([relation()]);
-    fixture.broker.verdict = Some(Failure::new(Class::Configuration, "a wrong password"));
+    fixture.broker.verdict = Some(Failure::new(Class::Configuration, problem("a wrong password")));
     let driven = fixture.run(healthy_store, pending(), pending()).await;
     assert_eq!(driven.end.cause, Cause::Stopped);
-    assert_eq!(driven.sink_error.map(|verdict| verdict.reason).as_deref(), Some("a wrong password"));
+    assert_eq!(driven.sink_error.map(|verdict| verdict.problem.what.clone()).as_deref(), Some("a wrong password"));
 }

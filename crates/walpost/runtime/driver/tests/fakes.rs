@@ -4,10 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::rc::Rc;
 
+use walpost_core::codes;
 use walpost_core::dlq::ParkingKey;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked};
 use walpost_core::port::{Checkpoints, DeadLetters, Delivery, Describe, Refusal, Sink, Ticket};
 use walpost_core::position::{Checkpoint, Epoch};
+use walpost_core::problem::Problem;
 use walpost_core::protocol::frame::StatusUpdate;
 use walpost_core::record::Record;
 use walpost_core::table::description::Description;
@@ -284,5 +286,23 @@ impl DeadLetters for FakeDlq {
 
     async fn conclude(&mut self, ends: &[(DeadLetterId, Conclusion)]) -> Result<(), DlqError> {
         Self::attempt(&self.failures).map(|()| self.ended.borrow_mut().extend_from_slice(ends))
+    }
+}
+
+impl From<StoreError> for Problem {
+    fn from(error: StoreError) -> Self {
+        Self::new(codes::UNEXPECTED, error.to_string())
+    }
+}
+
+impl From<CatalogError> for Problem {
+    fn from(error: CatalogError) -> Self {
+        Self::new(codes::UNEXPECTED, error.to_string())
+    }
+}
+
+impl From<DlqError> for Problem {
+    fn from(error: DlqError) -> Self {
+        Self::new(codes::UNEXPECTED, error.to_string()).hint("restart it")
     }
 }

@@ -16,7 +16,7 @@ async fn confirms_position_after_transaction_commits() {
 #[tokio::test]
 async fn failed_commit_ends_session_and_confirms_nothing() {
     let mut fixture = transactional();
-    fixture.broker.commit_failure = Some(Failure::new(Class::Sink, "no answer"));
+    fixture.broker.commit_failure = Some(Failure::new(Class::Sink, problem("no answer")));
     let seen = Rc::clone(&fixture.seen);
     let driven = fixture.run(|| Checkpointer::of_sink(template()), pending(), pending()).await;
     assert!(matches!(driven.end.cause, Cause::Aborted(None, _)), "{:?}", driven.end.cause);

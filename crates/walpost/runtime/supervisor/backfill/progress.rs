@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use walpost_core::codes;
 use walpost_core::diagnostics::failure::Failure;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::port::{Checkpoints, Delivery, Refusal, Sink, Ticket, TransactionalSink, Window};
 use walpost_core::position::{Checkpoint, Epoch};
+use walpost_core::problem::Problem;
 use walpost_core::record::Record;
 use walpost_core::time::Timestamp;
 use walpost_postgres::backfill::Claim;
@@ -24,15 +26,31 @@ pub(super) struct Progress {
     pub(super) started_at: Timestamp,
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub(super) enum SaveError {
-    #[error(transparent)]
-    Postgres(#[from] walpost_postgres::Error),
-    #[error("[checkpoint_fenced] another process has taken over the backfill, or its row was deleted")]
+    Postgres(walpost_postgres::Error),
     Fenced,
 }
 
+walpost_core::error_with_problem!(SaveError);
+
+impl From<walpost_postgres::Error> for SaveError {
+    fn from(error: walpost_postgres::Error) -> Self {
+        Self::Postgres(error)
+    }
+}
+
 impl SaveError {
+    pub(super) fn problem(&self) -> Problem {
+        match self {
+            Self::Postgres(error) => error.problem(),
+            Self::Fenced => Problem::new(
+                codes::CHECKPOINT_FENCED,
+                "another process has taken over the backfill, or its row was deleted",
+            ),
+        }
+    }
+
     pub(super) fn is_final(&self) -> bool {
         matches!(self, Self::Fenced)
     }
@@ -105,7 +123,7 @@ impl Sink for ProgressSink<'_> {
         self.sink.fatal_error()
     }
 
-    fn outage(&self) -> Option<&str> {
+    fn outage(&self) -> Option<&Problem> {
         self.sink.outage()
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
 use walpost_core::problem::finding::Finding;

@@ -13,6 +13,11 @@ use walpost_testkit::relay::Says;
 
 use super::*;
 
+/// Returns a problem whose code does not matter.
+fn problem(what: &str) -> Problem {
+    Problem::new(codes::UNEXPECTED, what)
+}
+
 const NOTHING_LEFT: Unfinished = Unfinished { unsettled: 0, unsaved: 0, is_mid_transaction: false };
 const IDENTITY: Identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x10), ordinal: 3 };
 
@@ -31,7 +36,7 @@ fn lost(error: PostgresError) -> AttemptEnd {
 }
 
 fn undelivered(class: DeliveryClass) -> AttemptEnd {
-    ended(Cause::Undeliverable(IDENTITY, Failure::new(class, "too large")))
+    ended(Cause::Undeliverable(IDENTITY, Failure::new(class, problem("too large"))))
 }
 
 fn busy(in_creation: bool) -> StartState {
@@ -40,7 +45,12 @@ fn busy(in_creation: bool) -> StartState {
 
 fn bad_row() -> SessionError {
     let table = TableName { schema: "public".to_owned(), table: "outbox".to_owned() };
-    SessionError::Row { table, identity: IDENTITY, event_id: Some("7".to_owned()), fault: RowError::new("it is bad") }
+    SessionError::Row {
+        table,
+        identity: IDENTITY,
+        event_id: Some("7".to_owned()),
+        error: RowError::new(problem("it is bad")),
+    }
 }
 
 fn file_damaged() -> StoreError {
@@ -64,17 +74,17 @@ fn decided_with(ending: AttemptEnd, keeps_a_checkpoint: bool) -> (String, String
     let relay = Relay { slot: "orders", keeps_a_checkpoint, sink_refusal: Exit::SinkRefused };
     match decide(ending, relay) {
         Decision::Reconnect => ("reconnect".to_owned(), String::new()),
-        Decision::Retry(reason) => ("retry".to_owned(), reason),
-        Decision::StandBy(reason) => ("stand by".to_owned(), reason),
-        Decision::Linger(reason) => ("linger".to_owned(), reason),
-        Decision::Pause(reason) => ("pause".to_owned(), reason),
+        Decision::Retry(reason) => ("retry".to_owned(), reason.to_string()),
+        Decision::StandBy(reason) => ("stand by".to_owned(), reason.to_string()),
+        Decision::Linger(reason) => ("linger".to_owned(), reason.to_string()),
+        Decision::Pause(reason) => ("pause".to_owned(), reason.to_string()),
         Decision::End(Ok(exit)) => (exit.code().to_string(), String::new()),
-        Decision::End(Err(CommandError { exit, cause })) => (exit.code().to_string(), format!("{cause:#}")),
+        Decision::End(Err(error)) => (error.exit.code().to_string(), Problem::joined(&error.problems).to_string()),
     }
 }
 
 fn aborted(class: DeliveryClass) -> AttemptEnd {
-    ended(Cause::Aborted(None, Failure::new(class, "too large")))
+    ended(Cause::Aborted(None, Failure::new(class, problem("too large"))))
 }
 
 #[test]
@@ -133,10 +143,20 @@ fn maps_each_attempt_end_to_its_decision() {
         ),
         ("a record that the broker rejects", undelivered(DeliveryClass::Row), "7", "commit 0/10, insert 4"),
         ("a wrong password", undelivered(DeliveryClass::Configuration), "6", "too large"),
-        ("fenced", End::Fenced(Failure::new(DeliveryClass::Configuration, "taken over")), "stand by", "taken over"),
+        (
+            "fenced",
+            End::Fenced(Failure::new(DeliveryClass::Configuration, problem("taken over"))),
+            "stand by",
+            "taken over",
+        ),
         ("an unacknowledged commit", aborted(DeliveryClass::Sink), "retry", "too large"),
         ("an unauthorized commit", aborted(DeliveryClass::Configuration), "6", "too large"),
-        ("a fatal sink error", End::Sink(Failure::new(DeliveryClass::Configuration, "no entry")), "6", "no entry"),
+        (
+            "a fatal sink error",
+            End::Sink(Failure::new(DeliveryClass::Configuration, problem("no entry"))),
+            "6",
+            "no entry",
+        ),
     ];
     for (what, ending, decision, words) in cases {
         let (decided, message) = decided(ending);

@@ -5,27 +5,39 @@ use std::fmt::Debug;
 use tracing::Level;
 use tracing::field::{Field, Visit};
 use walpost_core::codes::{self, Code};
-use walpost_core::problem::hint::Hint;
-use walpost_core::problem::lasting::Logged;
+use walpost_core::problem::Problem;
+use walpost_core::problem::logged::{self, Logged};
 
 #[derive(Debug)]
 pub(super) struct Event {
     pub(super) level: Level,
     pub(super) fields: Vec<(&'static str, String)>,
-    /// The next step with its commands still typed, if the event is a finding.
-    pub(super) hint: Option<Hint>,
+    /// The problem that the event reports, if it was logged as one.
+    pub(super) problem: Option<Problem>,
+    /// The problem in its field `reason`.
+    pub(super) reason: Option<Problem>,
 }
 
 impl Event {
-    pub(super) fn read(logged: &tracing::Event<'_>) -> Self {
-        let mut event = Self { level: *logged.metadata().level(), fields: Vec::new(), hint: Logged::hint() };
-        logged.record(&mut event);
+    pub(super) fn read(traced: &tracing::Event<'_>) -> Self {
+        let mut event =
+            Self { level: *traced.metadata().level(), fields: Vec::new(), problem: Logged::problem(), reason: None };
+        traced.record(&mut event);
         event
     }
 
     /// Returns the value of a field, or an empty text.
     pub(super) fn text(&self, name: &str) -> &str {
         self.fields.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value)
+    }
+
+    /// Returns the problems that cause the event, outermost first.
+    pub(super) fn causes(&self) -> Vec<&Problem> {
+        match (&self.reason, &self.problem) {
+            (Some(reason), _) => std::iter::once(reason).chain(reason.causes()).collect(),
+            (None, Some(problem)) => problem.causes().collect(),
+            (None, None) => Vec::new(),
+        }
     }
 
     /// The events of other libraries have none.
@@ -40,6 +52,9 @@ impl Event {
 
 impl Visit for Event {
     fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "reason" {
+            self.reason = logged::take_reason(value);
+        }
         // A newline in a value must not pass as the start of another entry.
         self.fields.push((field.name(), value.replace('\n', "\\n")));
     }

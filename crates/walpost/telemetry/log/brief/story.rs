@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use tracing::Level;
 use walpost_core::codes::{self, Code, Nature};
+use walpost_core::diagnostics::severity::Severity;
+use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
-use walpost_core::problem::text::leading_code;
 use walpost_core::rows::Name;
 
 use super::event::Event;
@@ -110,7 +111,11 @@ impl Story {
             codes::LOG_LEVEL_CHANGED => Some(plain(event).into()),
             // The runbook tells the reader to search for these codes.
             codes::UNCLEAN_STOP | codes::STOP_UNRECORDED | codes::STOPPED_WITH_DEAD_LETTERS => {
-                Some(Hint::new(format!("note: {code} ")).append(Hint::parse(event.text("message"))))
+                let line = event
+                    .problem
+                    .as_ref()
+                    .map_or_else(|| format!("{code} {}", event.text("message")).into(), Problem::to_line);
+                Some(Hint::new("note: ").append(line))
             }
             codes::DLQ_ENTRY_SENT | codes::DLQ_ENTRY_DROPPED => {
                 // A replay of many events ends with a summary.
@@ -154,8 +159,7 @@ impl Story {
     }
 
     fn problem(&mut self, event: &Event, code: Code, now: Instant) -> Option<Hint> {
-        let reason = event.text("reason");
-        let causes = Vec::from_iter(codes::in_message(reason).map(|entry| entry.code));
+        let causes = Vec::from_iter(event.causes().iter().map(|cause| cause.code));
         let cause = causes.last().copied().unwrap_or(code);
         // The failed event before it has an entry, and `walpost status` counts the parked ones.
         if cause == codes::DLQ_PARKED || cause == codes::ROW_DEFERRED {
@@ -234,52 +238,57 @@ fn subject(event: &Event, finding: &Finding, cause: Code) -> String {
         return format!("{} {}", finding.subject, repeats::gist(finding));
     }
     // The messages of one outage differ, but those about different topics are different problems.
-    let text = format!("{} {}", event.text("subject"), event.text("reason"));
     let is_about_topic = [codes::TOPIC_MISSING, codes::TOPIC_NOT_AUTHORIZED].contains(&cause);
-    closed_route::quoted_topic(&text).filter(|_| is_about_topic).unwrap_or_default().to_owned()
+    if is_about_topic { finding.topic.as_deref().unwrap_or_default().to_owned() } else { String::new() }
 }
 
 /// Puts a warning or an error into the parts that commands print too.
 fn finding(event: &Event, code: Code) -> Finding {
-    let reason = event.text("reason");
-    if let Some(deferred) = closed_route::deferred(format!("its events are {}", Name::Deferred), reason) {
-        return deferred;
+    if let Some(deferred) = event.reason.as_ref().filter(|reason| reason.code == codes::ROW_DEFERRED) {
+        return closed_route::deferred(format!("its events are {}", Name::Deferred), deferred);
     }
     if has_failed(event) {
         let id = event.text("message_id");
         let subject = if id.is_empty() { "an event".to_owned() } else { format!("the event {id}") };
         let hint = Hint::new("to replay or drop it, start with: ").walpost("dlq list");
-        return Finding::warning(code, "", format!("{subject} has {}", Name::Failed), "").because(reason).also(hint);
+        return with_reason(Finding::warning(code, "", format!("{subject} has {}", Name::Failed), ""), event)
+            .also(hint);
     }
-    if [codes::RECORD_RETRIED, codes::ROW_RETRYING].contains(&code) {
+    if let Some(reason) = &event.reason
+        && [codes::RECORD_RETRIED, codes::ROW_RETRYING].contains(&code)
+    {
         let retried = Finding::warning(code, "", format!("an event is not published yet; {}", Name::Retrying), "");
         return closed_route::explain(retried, reason, "");
     }
-    let (_, message) = leading_code(event.text("message"));
-    let message =
-        format!("{message}{}", fields(event, |name| SHOWN_FIELDS.contains(&name) && event.text("subject").is_empty()));
-    let hint = event.hint.clone().unwrap_or_else(|| Hint::parse(event.text("remedy")));
-    let finding = Finding::warning(code, event.text("subject"), message, hint);
-    match reason {
-        "" => finding,
-        _ if event.hint.as_ref().is_some_and(|hint| !hint.is_empty()) => finding.cause(reason),
-        _ => finding.because(reason),
+    let shown = fields(event, |name| SHOWN_FIELDS.contains(&name) && event.text("subject").is_empty());
+    if let Some(problem) = &event.problem {
+        return Finding::of(Severity::Warning, "", Problem { what: problem.what.clone() + &shown, ..problem.clone() });
+    }
+    let what = event.text("message").to_owned() + &shown;
+    with_reason(Finding::warning(code, event.text("subject"), what, event.text("remedy")), event)
+}
+
+fn with_reason(finding: Finding, event: &Event) -> Finding {
+    match (&event.reason, event.text("reason")) {
+        (Some(problem), _) => finding.because(problem),
+        (None, "") => finding,
+        (None, text) => finding.cause(text),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::dlq::deferral;
+    use walpost_core::dlq::deferral::Deferred;
 
     use super::*;
-
-    const MISSING: &str = "[topic_missing] cannot deliver a record of 17 bytes to topic \"orders\": Unknown; to create \
-                           the topic, run: kafka-topics.sh --create --topic orders";
+    use crate::telemetry::closed_route::tests::missing_topic;
 
     fn event(level: Level, code: &str, fields: &[(&'static str, &str)]) -> Event {
         let mut fields = Vec::from_iter(fields.iter().map(|(name, value)| (*name, (*value).to_owned())));
         fields.push(("code", code.to_owned()));
-        Event { level, fields, hint: None }
+        let reason = fields.iter().find(|(name, _)| *name == "reason");
+        let reason = reason.map(|(_, text)| Problem::from_stored(codes::UNEXPECTED, text));
+        Event { level, fields, problem: None, reason }
     }
 
     fn told(story: &mut Story, events: &[Event], now: Instant) -> String {
@@ -288,7 +297,9 @@ mod tests {
 
     #[test]
     fn missing_topic_is_told_once_from_its_start_to_its_end() {
-        let reason = deferral::reason("orders", None, MISSING);
+        let reason = Deferred::for_topic("orders", None, missing_topic()).problem();
+        let warning =
+            |code, id| Event { reason: Some(reason.clone()), ..event(Level::WARN, code, &[("message_id", id)]) };
         let start = [("version", "1"), ("outboxes", "public.outbox"), ("destination", "Kafka at k:9092")];
         let end = [("subject", "the topic \"orders\""), ("message", "no event is deferred any more")];
         let events = [
@@ -296,9 +307,9 @@ mod tests {
             event(Level::INFO, "http_listening", &[("address", "0.0.0.0:9464")]),
             event(Level::INFO, "streaming", &[]),
             event(Level::INFO, "destination_checked", &[("usable", "true")]),
-            event(Level::WARN, "record_refused", &[("reason", &reason)]),
-            event(Level::WARN, "row_deferred", &[("reason", &reason), ("message_id", "1")]),
-            event(Level::WARN, "row_deferred", &[("reason", &reason), ("message_id", "2")]),
+            warning("record_refused", "1"),
+            warning("row_deferred", "1"),
+            warning("row_deferred", "2"),
             event(Level::WARN, "row_deferred", &[("reason", "[row_deferred] it follows")]),
             event(Level::WARN, "rows_deferred", &[("reason", "[topic_missing] it does not exist")]),
             event(Level::INFO, "wait_ended", &end),
@@ -308,8 +319,8 @@ mod tests {
             "ready; the status page is at http://127.0.0.1:9464",
             "warning: [rows_deferred] the topic \"orders\": its events are deferred",
             "cause: [topic_missing] it does not exist",
-            "hint: set [sink.topic_creation], or create it: kafka-topics.sh --create --topic orders; the deferred events \
-             then go out by themselves",
+            "hint: set [sink.topic_creation], or create it: kafka-topics.sh --create --topic orders; the deferred \
+             events then go out by themselves",
             "the topic \"orders\": no event is deferred any more",
         ];
         assert_eq!(told(&mut Story::default(), &events, Instant::now()), expected.join("\n"));

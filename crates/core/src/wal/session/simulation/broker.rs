@@ -8,8 +8,10 @@ use std::collections::VecDeque;
 
 use super::oracle::Oracle;
 use super::server::TOPICS;
+use crate::codes;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::port::{Delivery, Refusal, Ticket};
+use crate::problem::Problem;
 use crate::record::Record;
 use crate::util::random::Random;
 
@@ -96,7 +98,8 @@ impl Broker {
             self.partitions[partition_of(event.topic, event.key)].queue.push_back((ticket, record.clone()));
             return Ok(());
         }
-        let refuse = |class| Err(Refusal::Failed(Failure::new(class, "refused at once")));
+        let refuse =
+            |class| Err(Refusal::Failed(Failure::new(class, Problem::new(codes::UNEXPECTED, "refused at once"))));
         if event.is_bad && random.one_in(2) {
             return refuse(Class::Row);
         }
@@ -187,7 +190,7 @@ impl Broker {
         }
         self.phase = if has_failed { Phase::Shut } else { Phase::Open };
         if has_failed {
-            return Err(Failure::new(Class::Sink, "cannot create a producer"));
+            return Err(Failure::new(Class::Sink, Problem::new(codes::UNEXPECTED, "cannot create a producer")));
         }
         for partition in &mut self.partitions {
             partition.is_broken = false;
@@ -285,7 +288,7 @@ impl Partition {
 
     fn fail_front(&mut self, count: usize, class: Class) {
         for (ticket, _) in self.queue.drain(..count) {
-            let failure = Failure::new(class, "not delivered");
+            let failure = Failure::new(class, Problem::new(codes::UNEXPECTED, "not delivered"));
             self.reports.push_back(Delivery { ticket, outcome: Err(failure) });
         }
     }

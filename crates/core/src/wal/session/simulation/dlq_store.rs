@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::oracle::{Defect, Event, Oracle};
 use super::server::{OTHER_ROUTES, TABLES, TOPICS};
 use crate::codes;
-use crate::dlq::deferral::{self, Deferral};
+use crate::dlq::deferral::Deferral;
 use crate::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, OnBadRow, OnClosedRoute, Parked, ParkingKey,
     Policy, Request,
@@ -230,7 +230,7 @@ impl DlqStore {
 
     pub(super) fn check(&self, policy: &Policy) {
         assert!(policy.needs_store() || self.entries.is_empty(), "the policy forbids dead letters");
-        let has_route_cause = |entry: &Entry| matches!(entry.dead_letter.cause, Cause::Route(_));
+        let has_route_cause = |entry: &Entry| matches!(entry.dead_letter.cause, Cause::Route(_) | Cause::Deferred(_));
         let dead_letters_routes = policy.on_closed_route == OnClosedRoute::DeadLetter || self.defers;
         assert!(dead_letters_routes || !self.open().any(has_route_cause), "the policy was to wait for the route");
         let roots = self.open().filter(|entry| entry.dead_letter.cause.is_root() && !entry.became_root).count() as u64;
@@ -358,18 +358,19 @@ impl DlqStore {
                 oracle.events[entry.event].is_dropped = true;
                 entry.is_open = false;
             }
-            Conclusion::Returned(reason) => {
+            Conclusion::Returned(cause) => {
                 entry.mark = None;
-                if deferral::is_deferred(reason) && !entry.dead_letter.cause.is_root() {
-                    entry.dead_letter.cause = Cause::Route(reason.clone());
+                if cause.is_deferred() && !entry.dead_letter.cause.is_root() {
+                    entry.dead_letter.cause = cause.clone();
                     return;
                 }
-                let is_out_of_turn = codes::DLQ_WOULD_OVERTAKE.is_code_of(reason)
+                let problem = cause.problem().expect("a returned dead letter has a problem");
+                let is_out_of_turn = problem.code == codes::DLQ_WOULD_OVERTAKE
                     && entry.dead_letter.parking_key.as_ref().is_some_and(|key| key.route.is_none());
                 let may_fail = is_out_of_turn || !is_good(entry.event, oracle);
                 assert!(may_fail, "the replay of good event {} was returned", entry.event);
                 if !entry.dead_letter.cause.is_root() {
-                    entry.dead_letter.cause = Cause::Row(reason.clone());
+                    entry.dead_letter.cause = Cause::Row(problem.into());
                     entry.became_root = true;
                 }
             }
@@ -413,7 +414,9 @@ fn check_cause(cause: &Cause, number: usize, oracle: &Oracle) {
     let event = &oracle.events[number];
     match cause {
         Cause::Row(_) => assert!(event.was_bad || event.defect.is_some(), "event {number} is not a bad row"),
-        Cause::Route(_) => assert!(oracle.were_closed[event.topic], "the route of event {number} was never closed"),
+        Cause::Route(_) | Cause::Deferred(_) => {
+            assert!(oracle.were_closed[event.topic], "the route of event {number} was never closed");
+        }
         Cause::Parked => {}
     }
 }

@@ -28,11 +28,14 @@ use super::server::{BadRates, Server, Stream};
 use super::shipped::{self, Shipped};
 use super::world::{configured, describe, note, with_registry};
 use super::{BUSY_COMMITS, DAY, MARKED_LIMIT, SHIPPED_SEEDS, TRACE_LINES, Violation, number_from_environment};
+use crate::codes;
 use crate::delivery::ledger::Origin;
 use crate::diagnostics::failure::{Class, Failure};
+use crate::dlq::DeadLetter;
 use crate::dlq::{Conclusion, DeadLetterId, OnBadRow, OnClosedRoute, Policy};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::position::{Progress, Timeline};
+use crate::problem::Problem;
 use crate::protocol::lsn::Lsn;
 use crate::time::Moment;
 use crate::util::random::Random;
@@ -394,23 +397,7 @@ impl World {
                     }
                 }
                 Some(Action::Describe(relation, _)) => self.requested = Some(relation),
-                Some(Action::DeadLetter(ticket, dead_letter)) => {
-                    assert!(self.committing.is_none(), "a row was dead-lettered during a commit");
-                    assert!(!self.has_transaction_failed, "a row was dead-lettered in a failed transaction");
-                    let can_complete = self.stream.is_some() || self.stopped_at.is_some();
-                    assert!(can_complete, "a row was dead-lettered after the source was lost");
-                    note!(self, "dead-letter {ticket:?}, event {}: {:?}", event_of(&dead_letter), dead_letter.cause);
-                    let is_new = !self.dlq.has(dead_letter.identity);
-                    self.coverage.known_dead_letters += u64::from(!is_new);
-                    let begun = dead_letter.identity.commit_lsn;
-                    match self.broker.dead_letter(*dead_letter, is_new, &mut self.random) {
-                        Ok(is_new) => {
-                            self.begun.insert(begun);
-                            self.session.dead_lettered(ticket, is_new);
-                        }
-                        Err(refusal) => self.refuse_dlq_write(refusal),
-                    }
-                }
+                Some(Action::DeadLetter(ticket, dead_letter)) => self.dead_letter(ticket, *dead_letter),
                 Some(Action::Conclude(id, conclusion)) => {
                     assert!(self.committing.is_none(), "a dead letter was concluded during a commit");
                     assert!(!self.has_transaction_failed, "a dead letter was concluded in a failed transaction");
@@ -432,6 +419,24 @@ impl World {
             }
         }
         panic!("the session never stops returning actions");
+    }
+
+    fn dead_letter(&mut self, ticket: Ticket, dead_letter: DeadLetter) {
+        assert!(self.committing.is_none(), "a row was dead-lettered during a commit");
+        assert!(!self.has_transaction_failed, "a row was dead-lettered in a failed transaction");
+        let can_complete = self.stream.is_some() || self.stopped_at.is_some();
+        assert!(can_complete, "a row was dead-lettered after the source was lost");
+        note!(self, "dead-letter {ticket:?}, event {}: {:?}", event_of(&dead_letter), dead_letter.cause);
+        let is_new = !self.dlq.has(dead_letter.identity);
+        self.coverage.known_dead_letters += u64::from(!is_new);
+        let begun = dead_letter.identity.commit_lsn;
+        match self.broker.dead_letter(dead_letter, is_new, &mut self.random) {
+            Ok(is_new) => {
+                self.begun.insert(begun);
+                self.session.dead_lettered(ticket, is_new);
+            }
+            Err(refusal) => self.refuse_dlq_write(refusal),
+        }
     }
 
     /// Does what walpost's own driver does between two polls.
@@ -499,7 +504,7 @@ impl World {
             self.coverage.applied_but_failed += u64::from(has_failed);
         }
         note!(self, "commit {} failed: {has_failed}", progress.position);
-        let failure = Failure::new(Class::Sink, "no answer");
+        let failure = Failure::new(Class::Sink, Problem::new(codes::UNEXPECTED, "no answer"));
         self.session.committed(if has_failed { Err(failure) } else { Ok(()) }, self.now);
         // The request may have been sent twice, so the producer needs a new epoch.
         if !has_failed && self.shipped.is_some() && self.random.one_in(4 * self.broker.fault_rate) {
@@ -664,7 +669,7 @@ impl World {
             Cause::Broken(error) => panic!("cannot apply a frame: {error}"),
             Cause::Aborted(_, failure) => {
                 self.coverage.aborted += 1;
-                self.coverage.aborted_holds += u64::from(failure.reason.contains("walpost dlq list"));
+                self.coverage.aborted_holds += u64::from(failure.to_string().contains("walpost dlq list"));
             }
             Cause::Undeliverable(identity, _) => {
                 assert!(stops, "the policy was to dead-letter {identity:?}");

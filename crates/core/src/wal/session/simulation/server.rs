@@ -433,7 +433,7 @@ impl Change {
                 Message::Delete(Delete { relation: TABLES[table].0, old: OldTuple::Key(foreign_row(shape)) })
             }
             Self::Truncate { table, .. } => {
-                Message::Truncate(Truncate { options: 0, relations: SmallVec::from_slice(&[TABLES[table].0]) })
+                Message::Truncate(Truncate { options: 0, relations: SmallVec::from([TABLES[table].0]) })
             }
             Self::Logical => {
                 Message::Logical(LogicalMessage { flags: 1, lsn: Lsn::new(wal), prefix: b"heartbeat", content: b"" })

@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
 use super::server::{self, Server, TABLES};
+use crate::codes;
 use crate::delivery::throttle::RateLimit;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::diagnostics::route_error::{PendingSchema, RouteError};
 use crate::dlq::deferral::UnlistedTable;
 use crate::port::Ticket;
+use crate::problem::Problem;
 use crate::protocol::frame::Frame;
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Message, Relation};
@@ -47,8 +49,8 @@ impl Transform for Registry {
 
     fn apply(&self, _: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RouteError> {
         if IS_REGISTRY_DOWN.get() {
-            let reason = "[registry_unavailable] the registry is down".to_owned();
-            return Err(RouteError::Pending(PendingSchema { reason, is_missing: false }));
+            let problem = Problem::new(codes::REGISTRY_UNAVAILABLE, "the registry is down").into();
+            return Err(RouteError::Pending(PendingSchema { problem, is_missing: false }));
         }
         Ok(route(None)?)
     }
@@ -211,7 +213,10 @@ impl Shipped {
         assert!(session.take_lossy_values().is_empty(), "every simulated value is preserved");
         assert_eq!(session.is_transactional(), session.settings.transactions.is_some());
         assert!(session.wants_frames() || session.is_waiting_for_sink(), "the sink is not hurried");
-        assert!(session.is_rejection(&Failure::new(Class::Row, "")), "the policy does not apply to a bad row");
+        assert!(
+            session.is_rejection(&Failure::new(Class::Row, Problem::new(codes::UNEXPECTED, ""))),
+            "the policy does not apply to a bad row"
+        );
         self.coverage.rate_limits += u64::from(!session.rate_limited().is_zero());
         if let Some(ticket) = in_flight.filter(|ticket| session.dispatcher.ledger.is_in_flight(*ticket)) {
             let is_replay = session.dispatcher.ledger.is_replay(ticket);

@@ -12,11 +12,13 @@ use super::scenario::{Coverage, Rates, random_settings, retry_limits};
 use super::server::{OTHER_ROUTES, Server, Stream, TABLES, TOPICS};
 use super::shipped::{Registry, Shipped};
 use super::{DEFERRING_SEEDS, ISOLATING_SEEDS, SHIPPED_SEEDS};
+use crate::codes;
 use crate::delivery::attempts::RetryLimits;
 use crate::diagnostics::failure::Class;
 use crate::dlq::{Inventory, Marked, OnBadRow, OnClosedRoute, Request};
 use crate::port::Delivery;
 use crate::position::{Identity, Progress, Timeline};
+use crate::problem::Problem;
 use crate::protocol::frame::{Frame, Keepalive};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::Message;
@@ -192,12 +194,7 @@ impl World {
                 Some(Action::ReportRename(rename)) => note!(self, "renamed: {rename:?}"),
                 Some(Action::Describe(relation, table)) => {
                     note!(self, "describe {table}");
-                    let is_for_replay = self.session.dispatcher.dlq.awaits_description_of(relation);
-                    let is_expected = is_for_replay || self.model.undescribed == Some(relation);
-                    assert!(is_expected, "the table needs no description");
-                    let is_looking_up = self.shipped.as_ref().is_some_and(|shipped| shipped.lookup.is_some());
-                    assert!(self.catalog.requested.is_none() && !is_looking_up, "a query is already outstanding");
-                    self.catalog.requested = Some(relation);
+                    self.request_description(relation);
                 }
                 Some(Action::DeadLetter(ticket, dead_letter)) => {
                     let event = dlq_store::event_of(&dead_letter);
@@ -232,6 +229,15 @@ impl World {
         panic!("the session never stops returning actions");
     }
 
+    fn request_description(&mut self, relation: u32) {
+        let is_for_replay = self.session.dispatcher.dlq.awaits_description_of(relation);
+        let is_expected = is_for_replay || self.model.undescribed == Some(relation);
+        assert!(is_expected, "the table needs no description");
+        let is_looking_up = self.shipped.as_ref().is_some_and(|shipped| shipped.lookup.is_some());
+        assert!(self.catalog.requested.is_none() && !is_looking_up, "a query is already outstanding");
+        self.catalog.requested = Some(relation);
+    }
+
     fn take_inventory(&mut self) {
         note!(self, "take the inventory");
         self.coverage.inventories += 1;
@@ -259,7 +265,7 @@ impl World {
         self.dlq.check(&self.settings.dlq_policy);
         self.check_counts();
         let stall = self.session.stall_reason();
-        let is_held = stall.is_some_and(|stall| stall.reason.contains("walpost dlq list"));
+        let is_held = stall.is_some_and(|stall| stall.to_string().contains("walpost dlq list"));
         assert!(!is_held || self.session.pending().records > 0, "a row is reported as held, but none is pending");
         self.coverage.held += u64::from(is_held);
     }
@@ -299,7 +305,7 @@ impl World {
             note!(self, "the DLQ store failed");
             self.coverage.dlq_failures += 1;
             self.dlq_failed_at = Some(self.now);
-            self.session.dlq_failed("the store is down", self.now);
+            self.session.dlq_failed(Problem::new(codes::UNEXPECTED, "the store is down"), self.now);
             return self.check();
         }
         for _ in 0..self.random.between(1, 6) {

@@ -188,7 +188,7 @@ fn returns_replay_only_after_it_fails_alone() {
     assert_eq!(driver.poll_all_except(START), publications([0, 1]));
     assert_eq!(driver.deliver(0).poll_all_except(START), [], "the replay waits for earlier rows");
     assert_eq!(driver.deliver(1).poll_all_except(START), publications([2]), "alone");
-    let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned("it failed".to_owned()));
+    let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned(row_cause("it failed")));
     assert_eq!(driver.fail(2, Class::Row).poll_all_except(START), [Polled::Reset, returned]);
     driver.session.concluded(DEAD_LETTER);
     driver.reset_succeeds().wait(Duration::from_secs(1));

@@ -109,7 +109,7 @@ fn failing_inventory_does_not_block_dead_lettering() {
     driver.session.concluded(DEAD_LETTER);
     assert_eq!(driver.poll_all_except(START), [Polled::TakeInventory]);
     for ticket in 0..2 {
-        driver.session.dlq_failed("a dead letter was edited by hand", driver.now);
+        driver.session.dlq_failed(Problem::new(codes::UNEXPECTED, "a dead letter was edited by hand"), driver.now);
         driver.begin(0x2000 + 0x1000 * ticket).rows(1).commit(0x2000 + 0x1000 * ticket, 0x2030 + 0x1000 * ticket);
         let polled = driver.wait(Duration::from_secs(5)).poll_all_except(START);
         assert_eq!(polled[..2], [Polled::DeadLetter(ticket, parked()), Polled::TakeInventory], "{polled:?}");
@@ -200,16 +200,16 @@ type Event = (&'static str, fn(&mut Driver));
 fn wait_for_unparking_ends_on_failure_timeout_or_stop() {
     let cases: [Event; 4] = [
         ("the replay fails", |driver| {
-            driver.session.dispatcher.dlq.fail_replay(DeadLetterId(8), "still bad".to_owned());
+            driver.session.dispatcher.dlq.fail_replay(DeadLetterId(8), row_cause("still bad"));
             let polled = driver.poll_all();
-            assert!(polled.contains(&Polled::Conclude(8, Conclusion::Returned("still bad".to_owned()))), "{polled:?}");
+            assert!(polled.contains(&Polled::Conclude(8, Conclusion::Returned(row_cause("still bad")))), "{polled:?}");
             driver.session.concluded(DeadLetterId(8));
         }),
         ("time passes", |driver| {
             driver.wait(Duration::from_secs(2));
         }),
         ("the store fails", |driver| {
-            driver.session.dlq_failed("the store is down", driver.now);
+            driver.session.dlq_failed(Problem::new(codes::UNEXPECTED, "the store is down"), driver.now);
             driver.wait(Duration::from_secs(1));
         }),
         ("a stop", |driver| {
@@ -232,7 +232,7 @@ fn resubmits_commands_in_order_after_store_failure_and_ignores_late_answers() {
     let mut driver = Driver::at(start_with_dead_letter(), Settings::default());
     let expected = [Polled::DeadLetter(0, parked()), Polled::DeadLetter(1, parked())];
     assert_eq!(driver.transaction(0x2000, 2).poll_all_except(START), expected);
-    driver.session.dlq_failed("the store is down", driver.now);
+    driver.session.dlq_failed(Problem::new(codes::UNEXPECTED, "the store is down"), driver.now);
     assert_eq!(driver.poll_all_except(START), [], "the session backs off first");
     assert!(driver.stall_reason().contains("the store is down"), "{}", driver.stall_reason());
     assert_eq!(driver.dead_lettered(0).dead_lettered(1).watermark(), START);
@@ -294,13 +294,14 @@ fn reread_row_that_now_fails_parks_later_rows() {
 #[test]
 fn damaged_dead_letter_is_returned_on_replay_and_can_be_dropped() {
     for (request, expected) in [
-        (Request::Replay, Conclusion::Returned("it is damaged".to_owned())),
-        (Request::ReplayChanged, Conclusion::Returned("it is damaged".to_owned())),
+        (Request::Replay, Conclusion::Returned(row_cause("it is damaged"))),
+        (Request::ReplayChanged, Conclusion::Returned(row_cause("it is damaged"))),
         (Request::Drop, Conclusion::Dropped),
     ] {
         let mut driver = Driver::at(start_with_dead_letter(), Settings::default());
-        let damaged =
-            marked(request).into_iter().map(|one| Marked { fetched: Some(Err("it is damaged".to_owned())), ..one });
+        let damaged = marked(request)
+            .into_iter()
+            .map(|one| Marked { fetched: Some(Err(Problem::new(codes::UNEXPECTED, "it is damaged"))), ..one });
         driver.session.replay(damaged.collect());
         let concluded = Polled::Conclude(DEAD_LETTER.0, expected);
         // A damaged dead letter may have lost its key, so dropping it requires an inventory.
@@ -314,7 +315,7 @@ fn damaged_dead_letter_is_returned_on_replay_and_can_be_dropped() {
 fn unparks_key_after_dropping_dead_letter_that_lost_its_key() {
     let mut driver = Driver::at(start_with_dead_letter(), Settings::default());
     let keyless = |one: Marked| Marked {
-        fetched: Some(Err("it is damaged".to_owned())),
+        fetched: Some(Err(Problem::new(codes::UNEXPECTED, "it is damaged"))),
         letter: DeadLetter { parking_key: None, ..one.letter },
         ..one
     };
@@ -342,7 +343,7 @@ fn replays_can_fail_repeatedly_while_row_is_held() {
         driver.session.replay(marked(Request::Replay));
         assert_eq!(driver.poll(), Some(Polled::Describe(0)), "{ticket}");
         driver.session.described(0, &Description::default());
-        let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned("refused".to_owned()));
+        let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned(row_cause("refused")));
         let mut polled = driver.poll();
         while polled == Some(Polled::Publish(ticket)) {
             polled = driver.refuse(ticket, refused(Class::Row)).poll();

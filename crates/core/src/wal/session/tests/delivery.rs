@@ -146,7 +146,7 @@ fn publishes_nothing_until_sink_reset_succeeds() {
     driver.transaction(0x2000, 1).poll_all();
     assert_eq!(driver.fail(0, Class::Sink).poll_all(), [Polled::Reset]);
     for _ in 0..3 {
-        driver.session.sink_reset(Err(Failure::new(Class::Sink, "no")), driver.now);
+        driver.session.sink_reset(Err(Failure::new(Class::Sink, Problem::new(codes::UNEXPECTED, "no"))), driver.now);
         assert_eq!(driver.poll_all_except(START), []);
         driver.wait(Duration::from_secs(1));
         assert_eq!(driver.poll_all_except(START), [Polled::Reset], "the reset is retried when it is due");
@@ -162,7 +162,10 @@ fn fatal_sink_error_ends_session() {
         driver.transaction(0x2000, 1).poll_all();
         if is_reset {
             driver.fail(0, Class::Sink).poll_all();
-            driver.session.sink_reset(Err(Failure::new(Class::Configuration, "closed pipe")), driver.now);
+            driver.session.sink_reset(
+                Err(Failure::new(Class::Configuration, Problem::new(codes::UNEXPECTED, "closed pipe"))),
+                driver.now,
+            );
         } else {
             driver.fail(0, Class::Configuration);
         }

@@ -53,7 +53,7 @@ impl Driver {
             assert_eq!(self.poll(), Some(Polled::Publish(0)));
             self.refuse(0, refused(Class::Row));
         }
-        let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned("refused".to_owned()));
+        let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned(row_cause("refused")));
         assert_eq!(self.poll_and_accept(), [returned, Polled::Commit(START)]);
     }
 
@@ -343,7 +343,7 @@ fn retries_failed_replay_alone_and_then_returns_it() {
 
     let mut third = again(&second, &end);
     assert_eq!(third.poll(), Some(Polled::Publish(4)));
-    let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned("it failed".to_owned()));
+    let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned(row_cause("it failed")));
     assert_eq!(third.poll_and_accept(), [returned], "the replay is not published a third time");
     assert_eq!(third.deliver(4).poll_and_accept(), [Polled::Commit(0x2030)]);
 }
@@ -375,7 +375,7 @@ fn error_of_a_cancelled_replay_does_not_fail_a_later_one() {
 #[test]
 fn changed_row_is_sent_once_although_its_old_values_were_rejected() {
     let mut driver = after_failed_replay(with_rejected_replay(), Request::ReplayChanged);
-    let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned("it failed".to_owned()));
+    let returned = Polled::Conclude(DEAD_LETTER.0, Conclusion::Returned(row_cause("it failed")));
     assert_eq!(driver.mark(Request::ReplayChanged).poll_and_accept(), [returned, Polled::Commit(START)]);
 }
 
@@ -504,7 +504,7 @@ fn commits_when_row_is_held_between_source_transactions() {
     driver.transaction(0x2000, 1).begin(0x3000).bad_row("1");
     assert_eq!(driver.poll_and_accept(), publications([0]));
     assert_eq!(driver.deliver(0).poll_and_accept(), [Polled::Commit(0x2030)], "commits before the interval is over");
-    assert!(driver.session.stall_reason().is_some_and(|stall| stall.reason.contains("walpost dlq list")));
+    assert!(driver.session.stall_reason().is_some_and(|stall| stall.to_string().contains("walpost dlq list")));
     driver.commit_succeeds();
     for _ in 0..100 {
         assert_eq!(driver.keepalive(0x3000, false).poll_and_accept(), [], "the hold has no time limit");
@@ -527,7 +527,7 @@ fn aborts_after_grace_period_when_held_inside_source_transaction() {
     };
     assert_eq!(waited, Duration::from_secs(5), "{end:?}");
     let Cause::Aborted(None, failure) = end.cause else { panic!("{:?}", end.cause) };
-    assert!(failure.reason.contains("[dlq_flood_limit]"), "{failure}");
+    assert!(failure.to_string().contains("[dlq_flood_limit]"), "{failure}");
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn publishes_only_outbox_inserts_and_counts_other_changes() {
             .receive(&Message::Delete(Delete { relation, old: OldTuple::Key(foreign_row(0)) }));
     }
     driver
-        .receive(&Message::Truncate(Truncate { options: 0, relations: SmallVec::from_slice(&[outbox, foreign]) }))
+        .receive(&Message::Truncate(Truncate { options: 0, relations: SmallVec::from([outbox, foreign]) }))
         .receive(&Message::Logical(LogicalMessage { flags: 1, lsn: Lsn::new(1), prefix: b"a", content: b"b" }))
         .receive(&Message::Origin(Origin { commit_lsn: Lsn::new(1), name: b"origin" }))
         .receive(&Message::Type(Type { id: 20_000, namespace: "public", name: "mood" }))
@@ -46,7 +46,7 @@ fn publishes_only_outbox_inserts_and_counts_other_changes() {
 #[test]
 fn skips_unknown_messages_and_reports_them_once() {
     let mut driver = Driver::new();
-    for tag in [b'~', b'!'] {
+    for tag in *b"~!" {
         let data = Bytes::copy_from_slice(&[tag, 1, 2, 3]);
         let (wal_start, wal_end) = (Lsn::INVALID, Lsn::INVALID);
         let frame = crate::protocol::frame::XLogData { wal_start, wal_end, server_time: Timestamp::default(), data };

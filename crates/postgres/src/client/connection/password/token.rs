@@ -6,11 +6,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use walpost_core::problem::Reason;
+
 use crate::client::connection::{ConnectionSettings, Endpoint, Host};
 pub use crate::client::error::Cloud;
 use crate::client::error::{Error, note_token_login};
 
-type PendingToken = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+type PendingToken = Pin<Box<dyn Future<Output = Result<String, Reason>> + Send>>;
 
 /// The login that needs a token.
 #[derive(Debug)]
@@ -47,11 +49,11 @@ pub fn with_tokens(
 impl Tokens {
     pub(super) async fn get(&self, endpoint: &Endpoint, user: &str, timeout: Duration) -> Result<String, Error> {
         let Host::Name(host) = &endpoint.host else {
-            return Err(Error::LoginToken { reason: "a Unix socket has no host name".to_owned() });
+            return Err(Error::LoginToken { reason: Box::new("a Unix socket has no host name".into()) });
         };
         note_token_login(self.cloud);
         let request = TokenRequest { host: host.clone(), port: endpoint.port, user: user.to_owned(), timeout };
-        (self.get)(request).await.map_err(|reason| Error::LoginToken { reason })
+        (self.get)(request).await.map_err(|reason| Error::LoginToken { reason: Box::new(reason) })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::hint::Hint;
 
 use super::TablePlanner;

@@ -1,7 +1,7 @@
 //! Plans the columns that an existing table lacks, and reports those of a wrong type.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::hint::Hint;
 
 use super::TablePlanner;

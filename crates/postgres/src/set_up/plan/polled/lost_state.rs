@@ -1,7 +1,7 @@
 //! Reports the columns that a migration has taken from a polled table, because adding them does not restore their values.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::hint::Hint;
 
 use super::TablePlanner;

@@ -6,9 +6,11 @@ use std::collections::VecDeque;
 
 use super::super::oracle::Oracle;
 use super::super::server::TOPICS;
+use crate::codes;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use crate::port::{Delivery, Refusal, Ticket};
+use crate::problem::Problem;
 use crate::record::Record;
 use crate::util::random::Random;
 
@@ -63,7 +65,8 @@ impl Broker {
         random: &mut Random,
     ) -> Result<(), Refusal> {
         let event = &oracle.events[oracle.event_of(record)];
-        let refuse = |class| Err(Refusal::Failed(Failure::new(class, "refused at once")));
+        let refuse =
+            |class| Err(Refusal::Failed(Failure::new(class, Problem::new(codes::UNEXPECTED, "refused at once"))));
         if self.fault_rate > 0 && random.one_in(20) {
             return Err(Refusal::Full);
         }
@@ -109,14 +112,20 @@ impl Broker {
 
     fn accept_dlq_write(&mut self, random: &mut Random) -> Result<(), Refusal> {
         if self.is_broken {
-            return Err(Refusal::Failed(Failure::new(Class::Withdrawn, "the transaction has failed")));
+            return Err(Refusal::Failed(Failure::new(
+                Class::Withdrawn,
+                Problem::new(codes::UNEXPECTED, "the transaction has failed"),
+            )));
         }
         if self.fault_rate > 0 && random.one_in(8) {
             return Err(Refusal::Full);
         }
         if self.fault_rate > 0 && random.one_in(self.fault_rate * 20) {
             self.is_broken = true;
-            return Err(Refusal::Failed(Failure::new(Class::Sink, "cannot write to the DLQ")));
+            return Err(Refusal::Failed(Failure::new(
+                Class::Sink,
+                Problem::new(codes::UNEXPECTED, "cannot write to the DLQ"),
+            )));
         }
         Ok(())
     }
@@ -137,7 +146,7 @@ impl Broker {
             self.is_broken = true;
             let was_alone = self.in_flight.len() == 1;
             for (ticket, _) in self.in_flight.drain(..) {
-                let outcome = Err(Failure::new(class, "it failed"));
+                let outcome = Err(Failure::new(class, Problem::new(codes::UNEXPECTED, "it failed")));
                 self.reports.push_back((Delivery { ticket, outcome }, was_alone));
             }
         } else if let Some((ticket, record)) = self.in_flight.pop_front() {

@@ -1,4 +1,4 @@
-//! The results of checking a database or a broker: severity, subject, description and next step.
+//! The severity of a finding.
 
 /// How serious a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
