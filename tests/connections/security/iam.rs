@@ -143,7 +143,7 @@ fn each_connection_logs_in_over_tls_with_the_token_that_botocore_signs() {
     install(&[Need::Python]).unwrap();
     let venv = services_folder().join("botocore");
     output_of(Command::new("python3").args(["-m", "venv"]).arg(&venv));
-    output_of(Command::new(venv.join("bin/pip")).args(["install", "--quiet", "botocore==1.43.11"]));
+    output_of(Command::new(venv.join("bin/pip")).args(["install", "--quiet", "botocore==1.45.14"]));
     let mut tokens = Vec::from_iter(tokens.try_iter());
     assert!(tokens.len() >= 4, "{tokens:?}");
     tokens.dedup();

@@ -17,7 +17,7 @@ const PUBSUB_PUBLISHER: &str = "crates/bench/src/pubsub/publisher.py";
 
 pub(super) fn python() -> Result<()> {
     let mut ruff = Tool::RUFF.command()?;
-    ruff.args(["check", "--isolated", "--no-cache", "--select", "E4,E7,E9,F,B,ANN"]);
+    ruff.args(["check", "--isolated", "--no-cache", "--target-version", "py315", "--select", "E4,E7,E9,F,B,ANN"]);
     ruff.args([WEBHOOK_RECEIVER, PUBSUB_PUBLISHER, "tests"]);
     // These programs have their own settings.
     run(ruff.args(["--exclude", "frameworks"]))?;
