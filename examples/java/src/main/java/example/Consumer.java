@@ -3,8 +3,6 @@ package example;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.Objects.requireNonNull;
 
-import com.fasterxml.jackson.databind.ObjectMapper;
-import java.io.IOException;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
@@ -14,15 +12,14 @@ import java.util.Properties;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.common.serialization.StringDeserializer;
+import tools.jackson.databind.json.JsonMapper;
 
 /** Reserves stock once for each order, however often its event arrives. */
-public final class Consumer {
-  private static final ObjectMapper JSON = new ObjectMapper();
-
-  private Consumer() {}
+final class Consumer {
+  private static final JsonMapper JSON = new JsonMapper();
 
   /** Consumes until a record fails. */
-  public static void main(String[] args) throws IOException, SQLException {
+  void main() throws SQLException {
     var env = System.getenv();
     var config = new Properties();
     config.put("bootstrap.servers", requireNonNull(env.get("KAFKA_BROKERS"), "set KAFKA_BROKERS"));
@@ -50,7 +47,7 @@ public final class Consumer {
 
   /** Records the ID and the reservation in one transaction. */
   private static void handle(Connection database, ConsumerRecord<String, String> record)
-      throws IOException, SQLException {
+      throws SQLException {
     var id = header(record, "id");
     try {
       var delivery = receive(database, id);
@@ -58,7 +55,7 @@ public final class Consumer {
         reserve(database, JSON.readValue(record.value(), Order.class));
       }
       database.commit();
-      System.out.println(id + ": " + delivery);
+      IO.println(id + ": " + delivery);
     } catch (Exception e) {
       database.rollback();
       throw e;

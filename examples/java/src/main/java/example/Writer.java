@@ -2,15 +2,14 @@ package example;
 
 import static java.util.Objects.requireNonNull;
 
-import com.fasterxml.jackson.databind.ObjectMapper;
-import java.io.IOException;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
+import tools.jackson.databind.json.JsonMapper;
 
 /** Writes an order and its event in one transaction. */
-public final class Writer {
-  private static final ObjectMapper JSON = new ObjectMapper();
+final class Writer {
+  private static final JsonMapper JSON = new JsonMapper();
   private static final String INSERT = "INSERT INTO orders (id, sku, quantity) VALUES (?, ?, ?)";
   private static final String ENQUEUE =
       """
@@ -21,10 +20,8 @@ public final class Writer {
           payload        => ?::jsonb)
       """;
 
-  private Writer() {}
-
   /** Places the order that the arguments describe. */
-  public static void main(String[] args) throws IOException, SQLException {
+  void main(String[] args) throws SQLException {
     if (args.length != 3) {
       throw new IllegalArgumentException("usage: Writer ORDER_ID SKU QUANTITY");
     }
@@ -35,7 +32,7 @@ public final class Writer {
     }
   }
 
-  private static void place(Connection database, Order order) throws IOException, SQLException {
+  private static void place(Connection database, Order order) throws SQLException {
     try (var insert = database.prepareStatement(INSERT);
         var enqueue = database.prepareStatement(ENQUEUE)) {
       insert.setString(1, order.id());
