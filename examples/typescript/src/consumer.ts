@@ -3,7 +3,7 @@
 import { Consumer, type Message, stringDeserializers } from "@platformatic/kafka";
 import { Client } from "pg";
 
-import { type Order, requiredEnv, transaction } from "./shared.js";
+import { type Order, requiredEnv, transaction } from "./shared.ts";
 
 type TextRecord = Message<string, string, string, string>;
 

@@ -7,8 +7,8 @@ import { test } from "node:test";
 
 import { Client } from "pg";
 
-import { place } from "./orders.js";
-import { requiredEnv, transaction } from "./shared.js";
+import { place } from "./orders.ts";
+import { requiredEnv, transaction } from "./shared.ts";
 
 interface Published {
   topic: string;

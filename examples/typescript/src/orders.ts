@@ -1,6 +1,6 @@
 import type { ClientBase } from "pg";
 
-import type { Order } from "./shared.js";
+import type { Order } from "./shared.ts";
 
 const INSERT = "INSERT INTO orders (id, sku, quantity) VALUES ($1, $2, $3)";
 const ENQUEUE = `

@@ -2,8 +2,8 @@
 
 import { Client } from "pg";
 
-import { place } from "./orders.js";
-import { requiredEnv, transaction } from "./shared.js";
+import { place } from "./orders.ts";
+import { requiredEnv, transaction } from "./shared.ts";
 
 const [orderId, sku, quantity] = process.argv.slice(2);
 if (!orderId || !sku || !quantity) {
