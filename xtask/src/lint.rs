@@ -59,7 +59,7 @@ pub(crate) fn run(named: &[Lint]) -> Result<()> {
     for lint in lints {
         let name = name_of(lint);
         if may_skip && !lint.is_available() {
-            summary.skip(&name, "its tools need micromamba (mamba.readthedocs.io)");
+            summary.skip(&name, lint.skip_reason());
         } else {
             summary.step(&name, &format!("cargo xtask lint {name}"), || lint.run())?;
         }
@@ -84,10 +84,19 @@ impl Lint {
     /// Returns whether its tools are installed, or can be.
     fn is_available(self) -> bool {
         match self {
+            Self::Python | Self::Javascript => Language::Python.is_available(),
+            Self::Java => Language::Java.is_available(),
             Self::Go => Language::Go.is_available(),
             Self::Typescript => Language::TypeScript.is_available(),
             Self::Workflows | Self::Deploy => is_program("micromamba"),
             _ => true,
+        }
+    }
+
+    fn skip_reason(self) -> &'static str {
+        match self {
+            Self::Go => "it needs Go 1.27 or later on the PATH",
+            _ => "its tools need micromamba (mamba.readthedocs.io)",
         }
     }
 

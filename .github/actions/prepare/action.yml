@@ -1,5 +1,5 @@
 name: Prepare
-description: Installs micromamba, from which xtask gets its tools and servers, and restores the downloads and builds.
+description: Installs Go and micromamba, with which xtask gets its tools and servers, and restores the downloads and builds.
 
 inputs:
   suite:
@@ -12,6 +12,10 @@ runs:
     - uses: mamba-org/setup-micromamba@v3.0.0
       with:
         init-shell: none
+    - uses: actions/setup-go@v6.1.0
+      with:
+        go-version: "1.27"
+        cache: false
     # A release uses no cache, so that an earlier run cannot affect its packages.
     - uses: actions/cache@v5.0.1
       if: github.ref_type != 'tag'

@@ -44,6 +44,7 @@ mod scratch;
 #[cfg(feature = "clients")]
 mod service;
 mod shared;
+mod toolchains;
 mod tools;
 mod versions;
 mod wait;

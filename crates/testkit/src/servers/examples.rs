@@ -2,15 +2,17 @@
 //!
 //! All work happens in a copy under [`services_folder`], because the release packages include the `examples` directory.
 
-use std::ffi::{OsStr, OsString};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::install::{install_dependencies, is_program};
+use super::install::install_dependencies;
 use super::jars::CHECKSTYLE;
 use super::process::run;
 use super::scratch::{create_dir, write_file};
+use super::toolchains::{Toolchain, search_path};
 use super::{Error, Need, Result, Tool, dependent, services_folder};
 
 /// The language of an example.
@@ -93,14 +95,20 @@ const JAVA: Recipe = Recipe {
     ],
     build: &["mvn --batch-mode --quiet compile"],
     writer: &["java", "-cp", "target/classes:target/dependency/*", "example.Writer"],
-    consumer: &["java", "-cp", "target/classes:target/dependency/*", "example.Consumer"],
+    consumer: &[
+        "java",
+        "--enable-native-access=ALL-UNNAMED",
+        "-cp",
+        "target/classes:target/dependency/*",
+        "example.Consumer",
+    ],
     tests: &[],
 };
 
 const PYTHON: Recipe = Recipe {
     directory: "examples/python",
-    manifests: &["requirements.txt", "requirements-dev.txt"],
-    sources: &["pyproject.toml", "writer.py", "consumer.py", "test_writer.py"],
+    manifests: &["pyproject.toml", "requirements.txt", "requirements-dev.txt"],
+    sources: &["writer.py", "consumer.py", "test_writer.py"],
     install: &["python3 -m venv --clear .venv", ".venv/bin/pip install --quiet --no-compile -r requirements-dev.txt"],
     lint: &["\"$RUFF\" check *.py", "\"$RUFF\" format --diff *.py", ".venv/bin/mypy *.py"],
     build: &[],
@@ -127,10 +135,10 @@ const TYPESCRIPT: Recipe = Recipe {
     manifests: &["package.json", "package-lock.json"],
     sources: &["tsconfig.json", "eslint.config.js", "src"],
     install: &["npm ci --ignore-scripts --no-audit"],
-    lint: &["npm run build -- --noEmit", "npm run lint"],
-    build: &["npm run build"],
-    writer: &["node", "dist/writer.js"],
-    consumer: &["node", "dist/consumer.js"],
+    lint: &["npm run check", "npm run lint"],
+    build: &[],
+    writer: &["node", "src/writer.ts"],
+    consumer: &["node", "src/consumer.ts"],
     tests: &["npm", "test"],
 };
 
@@ -149,7 +157,8 @@ const WATERMILL: Recipe = Recipe {
 /// Like [`WATERMILL`].
 const MODULITH: Recipe = Recipe {
     directory: "tests/fixtures/libraries/modulith",
-    install: &[],
+    // Otherwise the jars of earlier versions would stay on the class path.
+    install: &[JAVA.install[0]],
     lint: &[JAVA.lint[1]],
     build: &["mvn --batch-mode --quiet compile dependency:copy-dependencies"],
     consumer: &[],
@@ -170,27 +179,32 @@ const DJANGO: Recipe = Recipe {
 /// Like [`WATERMILL`].
 const SQLALCHEMY: Recipe = Recipe {
     directory: "tests/fixtures/frameworks/sqlalchemy",
-    sources: &["pyproject.toml", "shop.py", "consumer.py", "migrations"],
-    install: &[],
+    manifests: &["pyproject.toml", "requirements.txt"],
+    sources: &["shop.py", "consumer.py", "migrations"],
+    // The environment may be that of an older Python.
+    install: &["rm -rf .venv"],
     lint: &["\"$RUFF\" check --no-respect-gitignore ."],
     build: &["python3 -m venv .venv", DJANGO.install[1]],
     ..DJANGO
 };
 
 const DJANGO_ORM: Recipe =
-    Recipe { directory: "tests/fixtures/frameworks/django-orm", sources: &["pyproject.toml", "shop"], ..SQLALCHEMY };
+    Recipe { directory: "tests/fixtures/frameworks/django-orm", sources: &["shop"], ..SQLALCHEMY };
 
 const SPRING_JPA: Recipe = Recipe { directory: "tests/fixtures/frameworks/spring-jpa", ..MODULITH };
 
 const FIRST_SERVICE: Recipe = Recipe {
     directory: "tests/fixtures/frameworks/first-service",
-    sources: &["pyproject.toml", "orders.py", "shipping.py", "test_orders.py"],
+    sources: &["orders.py", "shipping.py", "test_orders.py"],
     ..SQLALCHEMY
 };
 
+/// It needs a build, because Node.js cannot run `TypeORM`'s decorators.
 const NODE: Recipe = Recipe {
     directory: "tests/fixtures/frameworks/node",
     sources: &["tsconfig.json", "eslint.config.js", "schema.prisma", "src"],
+    lint: &["npm run build -- --noEmit", "npm run lint"],
+    build: &["npm run build"],
     ..TYPESCRIPT
 };
 
@@ -224,33 +238,25 @@ const PG_OUTBOX: Recipe = Recipe {
     directory: "tests/fixtures/libraries/pg-outbox",
     sources: &["writer.js"],
     lint: &[],
-    build: &[],
     writer: &["node", "writer.js"],
     consumer: &[],
     ..TYPESCRIPT
 };
 
-/// A toolchain for which Debian's version is too old.
-pub(super) struct Toolchain {
-    tool: Tool,
-    version_script: &'static str,
-    minimum: (u32, u32),
-}
-
-pub(super) const GO_TOOLCHAIN: Toolchain = Toolchain { tool: Tool::GO, version_script: "go version", minimum: (1, 26) };
-const NODE_TOOLCHAIN: Toolchain =
-    Toolchain { tool: Tool::NODE, version_script: "node --version && npm --version", minimum: (20, 19) };
-
 impl Language {
     /// Returns whether its toolchain is installed, or can be.
     #[must_use]
     pub fn is_available(self) -> bool {
-        let toolchain = match self {
-            Self::Java | Self::Python => return true,
-            Self::Go => GO_TOOLCHAIN,
-            Self::TypeScript => NODE_TOOLCHAIN,
-        };
-        is_program("micromamba") || toolchain.is_on_path()
+        self.toolchains().iter().all(Toolchain::is_available)
+    }
+
+    fn toolchains(self) -> &'static [Toolchain] {
+        match self {
+            Self::Java => &[Toolchain::JAVA, Toolchain::MAVEN],
+            Self::Python => &[Toolchain::PYTHON],
+            Self::Go => &[Toolchain::GO],
+            Self::TypeScript => &[Toolchain::NODE],
+        }
     }
 
     fn recipe(self) -> &'static Recipe {
@@ -262,29 +268,36 @@ impl Language {
         }
     }
 
-    /// Installs any missing tools, and returns the environment variable through which the recipe finds them.
-    fn install_tools(self) -> Result<(&'static str, OsString)> {
+    /// Installs any missing tools, and returns the environment variables through which the recipe finds them.
+    fn install_tools(self) -> Result<Variables> {
+        let mut variables = Variables::new();
         match self {
             Self::Java => {
                 install_dependencies(&[Need::Java])?;
-                Ok(("CHECKSTYLE", CHECKSTYLE.class_path()?.into()))
+                variables.insert("CHECKSTYLE", CHECKSTYLE.class_path()?.into());
+                // Maven would prefer this JDK to the one on the `PATH`.
+                variables.insert("JAVA_HOME", OsString::new());
             }
             Self::Python => {
                 install_dependencies(&[Need::Python])?;
-                Ok(("RUFF", Tool::RUFF.path()?.into()))
+                variables.insert("RUFF", Tool::RUFF.path()?.into());
             }
-            Self::Go => Ok(("PATH", GO_TOOLCHAIN.search_path()?)),
-            Self::TypeScript => Ok(("PATH", NODE_TOOLCHAIN.search_path()?)),
+            Self::Go | Self::TypeScript => {}
         }
+        variables.insert("PATH", search_path(self.toolchains())?);
+        Ok(variables)
     }
 }
+
+/// Environment variables, by name.
+type Variables = BTreeMap<&'static str, OsString>;
 
 /// A current copy of an example, with its dependencies. Other tests of the same example wait until it is dropped.
 #[derive(Debug)]
 pub struct Example {
     recipe: &'static Recipe,
     directory: PathBuf,
-    variable: (&'static str, OsString),
+    variables: Variables,
     _lock: File,
 }
 
@@ -293,7 +306,8 @@ impl Example {
     ///
     /// # Errors
     ///
-    /// Fails if the installation does. A missing or outdated Go or Node.js needs `micromamba` on the `PATH`.
+    /// Fails if the installation does. Go must be on the `PATH`. A missing or outdated Java, Python or Node.js needs
+    /// `micromamba` there.
     pub fn install(language: Language) -> Result<Self> {
         Self::of_recipe(language, language.recipe())
     }
@@ -317,22 +331,22 @@ impl Example {
             Library::FirstService => Self::of_recipe(Language::Python, &FIRST_SERVICE),
             Library::Rails => {
                 install_dependencies(&[Need::Ruby])?;
-                Self::with_variable(&RAILS, ("RAILS_ENV", "test".into()))
+                Self::with_variables(&RAILS, Variables::from([("RAILS_ENV", "test".into())]))
             }
         }
     }
 
     fn of_recipe(language: Language, recipe: &'static Recipe) -> Result<Self> {
-        Self::with_variable(recipe, language.install_tools()?)
+        Self::with_variables(recipe, language.install_tools()?)
     }
 
-    fn with_variable(recipe: &'static Recipe, variable: (&'static str, OsString)) -> Result<Self> {
+    fn with_variables(recipe: &'static Recipe, variables: Variables) -> Result<Self> {
         let name = recipe.directory.rsplit('/').next().unwrap_or_default();
         let directory = services_folder().join(format!("example-{name}"));
         create_dir(&directory)?;
         let lock = File::create(directory.join("lock")).map_err(Error::io("create the example's lock file"))?;
         lock.lock().map_err(Error::io("lock the example"))?;
-        let example = Self { recipe, directory, variable, _lock: lock };
+        let example = Self { recipe, directory, variables, _lock: lock };
         example.copy_files()?;
         example.update_dependencies()?;
         Ok(example)
@@ -370,8 +384,9 @@ impl Example {
     /// Returns a line for a shell, which gives it the example's toolchain.
     #[must_use]
     pub fn export(&self) -> String {
-        let (name, value) = &self.variable;
-        format!("export {name}='{}'", value.display())
+        let assignments: Vec<String> =
+            self.variables.iter().map(|(name, value)| format!("{name}='{}'", value.display())).collect();
+        format!("export {}", assignments.join(" "))
     }
 
     /// Returns the directory of the copy.
@@ -414,46 +429,7 @@ impl Example {
     }
 
     fn prepare(&self, mut command: Command, arguments: &[&str]) -> Command {
-        let (name, value) = &self.variable;
-        command.args(arguments).current_dir(&self.directory).env(name, value);
+        command.args(arguments).current_dir(&self.directory).envs(&self.variables);
         command
-    }
-}
-
-impl Toolchain {
-    fn is_on_path(&self) -> bool {
-        let mut shell = Command::new("sh");
-        shell.args(["-c", self.version_script]);
-        let output = run(shell, self.version_script).unwrap_or_default();
-        parse_version(&output).is_some_and(|version| version >= self.minimum)
-    }
-
-    /// Returns a `PATH` that has it, and installs it first if necessary.
-    pub(super) fn search_path(&self) -> Result<OsString> {
-        let system_path = std::env::var_os("PATH").unwrap_or_default();
-        if self.is_on_path() {
-            return Ok(system_path);
-        }
-        let mut directory = self.tool.path()?;
-        directory.pop();
-        Ok([directory.into_os_string(), system_path].join(OsStr::new(":")))
-    }
-}
-
-/// Returns the first two numbers of a text, as the major and minor version.
-fn parse_version(text: &str) -> Option<(u32, u32)> {
-    let mut numbers = text.split(|ch: char| !ch.is_ascii_digit()).filter_map(|digits| digits.parse().ok());
-    Some((numbers.next()?, numbers.next()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_toolchain_versions() {
-        assert_eq!(parse_version("go version go1.26.3 linux/amd64"), Some((1, 26)));
-        assert_eq!(parse_version("v20.19.4\n10.8.2"), Some((20, 19)));
-        assert_eq!(parse_version(""), None);
     }
 }

@@ -100,6 +100,8 @@ pub fn kafka_jars() -> PathBuf {
 /// [`Error::Io`] if the jars have not been downloaded. See [`install`](super::install()).
 pub fn kafka_tool(class: &str) -> Result<Command> {
     let mut command = Command::new("java");
+    // Otherwise Java warns when a tool loads a compression library.
+    command.arg("--enable-native-access=ALL-UNNAMED");
     command.args(java_arguments(SMALL_JVM, class)?);
     Ok(command)
 }

@@ -91,12 +91,12 @@ const ELASTICMQ: Jars = Jars {
 /// A migration tool.
 const FLYWAY: Jars = Jars {
     name: "flyway",
-    version: "13.13.0",
+    version: "13.15.0",
     size: "5 MB",
     artifacts: &[
-        "org.flywaydb:flyway-core:13.13.0",
-        "org.flywaydb:flyway-database-postgresql:13.13.0",
-        "org.postgresql:postgresql:42.7.10",
+        "org.flywaydb:flyway-core:13.15.0",
+        "org.flywaydb:flyway-database-postgresql:13.15.0",
+        "org.postgresql:postgresql:42.7.15",
     ],
 };
 
@@ -104,12 +104,20 @@ const FLYWAY: Jars = Jars {
 const PERF_TEST: Jars =
     Jars { name: "perf-test", version: "2.22.1", size: "10 MB", artifacts: &["com.rabbitmq:perf-test:2.22.1"] };
 
-/// Checkstyle, in a version that runs on Java 17.
+/// The linter for Java.
 pub(super) const CHECKSTYLE: Jars = Jars {
     name: "checkstyle",
-    version: "12.3.1",
+    version: "14.6.0",
     size: "18 MB",
-    artifacts: &["com.puppycrawl.tools:checkstyle:12.3.1"],
+    artifacts: &["com.puppycrawl.tools:checkstyle:14.6.0"],
+};
+
+/// Maven's distribution.
+pub(super) const MAVEN: Jars = Jars {
+    name: "maven",
+    version: "3.10.3",
+    size: "10 MB",
+    artifacts: &["org.apache.maven:apache-maven:3.10.3:tar.gz:bin"],
 };
 
 /// The log4j settings that all Java servers start with, which send the log to stdout.

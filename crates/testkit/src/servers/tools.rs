@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::cache::lock;
-use super::examples::GO_TOOLCHAIN;
 use super::install::{install_dependencies, is_program};
 use super::process::run;
 use super::scratch::{create_dir, write_file};
+use super::toolchains::Toolchain;
 use super::{Error, Need, Result, Scratch, services_folder};
 
 /// A program that checks the project's files or the relay's output.
@@ -63,11 +63,11 @@ impl Tool {
     /// Validates TOML against a JSON Schema. Even Better TOML is built on it.
     pub const TAPLO: Self = Self::new(Source::PyPi("0.9.3"), "taplo");
     /// Lints JavaScript, and checks its types.
-    pub const DENO: Self = Self::new(Source::PyPi("2.9.8"), "deno");
+    pub const DENO: Self = Self::new(Source::PyPi("2.9.10"), "deno");
     /// Python with Confluent's deserializers, and protoc.
     pub const CONFLUENT_PYTHON: Self = Self {
         program: "python",
-        also: &["confluent-kafka[avro,json,protobuf,schemaregistry]", "grpcio-tools==1.86.0"],
+        also: &["confluent-kafka[avro,json,protobuf,schemaregistry]", "grpcio-tools==1.86.1"],
         ..Self::new(Source::PyPi("2.16.2"), "confluent-kafka")
     };
     /// Python with the CloudEvents SDK.
@@ -76,7 +76,7 @@ impl Tool {
     pub const RUFF: Self = Self::new(Source::PyPi("0.17.8"), "ruff");
     /// Python with OpenTelemetry's protobuf definitions.
     pub const OTLP_PYTHON: Self =
-        Self { program: "python", ..Self::new(Source::PyPi("1.38.0"), "opentelemetry-proto") };
+        Self { program: "python", ..Self::new(Source::PyPi("1.46.2"), "opentelemetry-proto") };
     /// Python with the reference library of Standard Webhooks, and a type checker.
     pub const WEBHOOK_PYTHON: Self =
         Self { program: "python", also: &["mypy==2.5.0"], ..Self::new(Source::PyPi("1.4.2"), "standardwebhooks") };
@@ -109,10 +109,9 @@ impl Tool {
     /// Python with Google's own publisher and subscriber for Pub/Sub.
     pub const PUBSUB_PYTHON: Self =
         Self { program: "python", ..Self::new(Source::PyPi("2.44.1"), "google-cloud-pubsub") };
-    pub(super) const GO: Self = Self { program: "go", ..Self::new(Source::Conda("1.26.3"), "go-nocgo") };
-    pub(super) const JAVA_21: Self = Self { program: "java", ..Self::new(Source::Conda("21.0.10"), "openjdk") };
+    pub(super) const JAVA: Self = Self { program: "java", ..Self::new(Source::Conda("25.0.2"), "openjdk") };
     pub(super) const NODE: Self = Self { program: "node", ..Self::new(Source::Conda("26.10.0"), "nodejs") };
-    const PYTHON: Self = Self::new(Source::Conda("3.13.16"), "python");
+    pub(super) const PYTHON: Self = Self::new(Source::Conda("3.15.1"), "python");
     /// Patroni runs as PostgreSQL's account, which cannot use a Python that is installed in root's home directory.
     pub(super) const PATRONI: Self = Self {
         also: &["patroni[etcd3,psycopg2-binary]"],
@@ -174,7 +173,7 @@ impl Tool {
             return python.path();
         }
         install_dependencies(&[Need::Python])?;
-        Ok("python3".into())
+        Toolchain::PYTHON.program()
     }
 
     fn install(self, root: &Path) -> Result<()> {
@@ -200,8 +199,8 @@ impl Tool {
                 call(root.join("bin/pip"), |pip| pip.args(install).args(self.also))
             }
             Source::Go { path, version } => {
-                let mut go = Command::new("go");
-                go.env("PATH", GO_TOOLCHAIN.search_path()?).env("GOTOOLCHAIN", "local").env("GOBIN", root.join("bin"));
+                let mut go = Command::new(Toolchain::GO.program()?);
+                go.env("GOTOOLCHAIN", "local").env("GOBIN", root.join("bin"));
                 go.args(["install", &format!("{path}@v{version}")]);
                 run(go, &format!("go install {path}")).map(drop)
             }
