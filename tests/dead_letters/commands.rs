@@ -216,7 +216,7 @@ fn show_prints_the_record_and_the_row() {
     let words = [
         "dlq entry:  1",
         "state:      failed",
-        r"row: the record\nis too large",
+        r"row: [row_unpublishable] the record\nis too large",
         wording::DLQ_TRIED_ONCE,
         "public.outbox",
         "event-0",
