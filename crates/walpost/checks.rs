@@ -26,9 +26,9 @@ pub(crate) use context::{Context, Position};
 use futures_util::future::join_all;
 use list::{LIST, Milestone, Rule, Sign};
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
 

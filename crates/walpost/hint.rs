@@ -4,7 +4,7 @@ use std::path::Path;
 
 use walpost_core::problem::hint;
 pub(crate) use walpost_core::problem::hint::command;
-pub(crate) use walpost_core::util::quoting::shell_word as quoted;
+pub(crate) use walpost_core::quoting::shell_word as quoted;
 
 /// Records the configuration file of this invocation, so that printed commands use the same one.
 pub(crate) fn set_config_file(path: &Path) {

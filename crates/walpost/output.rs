@@ -17,8 +17,8 @@ use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+pub(crate) use walpost_core::quoting::is_terminal_control;
 pub(crate) use walpost_core::util::counted::counted;
-pub(crate) use walpost_core::util::quoting::is_terminal_control;
 
 use crate::exit::Exit;
 use crate::progress;

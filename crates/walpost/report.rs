@@ -12,9 +12,9 @@ use indicatif::HumanBytes;
 use problems::Detail;
 use walpost_core::codes;
 use walpost_core::delivery::throttle::RateLimit;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_postgres::admin::usage::Usage;
 
 use crate::config::Settings;

@@ -10,8 +10,8 @@ use crate::support::sources::sources;
 const CRATES: [&str; 5] =
     ["crates/core/src", "crates/events/src", "crates/kafka/src", "crates/postgres/src", "crates/walpost"];
 
-/// `compat` re-exports every module under its old name, and `random` exists only in tests.
-const EXEMPT: [&str; 2] = ["compat", "random"];
+/// It exists only in tests.
+const EXEMPT: [&str; 1] = ["random"];
 
 type Graph = BTreeMap<String, BTreeSet<String>>;
 

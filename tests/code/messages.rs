@@ -69,6 +69,8 @@ fn every_finding_of_the_relay_is_passing_or_lasting() {
         "operations/recovering/lost_slot/analysis.rs",
         "operations/checking/trial.rs",
         "operations/checking/trial/",
+        // Its `error` is that of a row.
+        "router/column.rs",
         "set_up/review.rs",
         "set_up/plan/privileges.rs",
         "set_up/plan/publications.rs",

@@ -150,7 +150,7 @@ fn sns_gives_the_type_and_the_files_headers_an_attribute_or_refuses_the_file() {
     }
     assert!(requests[1].contains("Name=walpost-tombstone"));
 
-    shop.rig.configure(|config| config.outbox_key("headers", "{ u = 'a' }"));
+    shop.rig.configure(|config| config.outbox_key("headers", &format!("{{ u = 'a', {five} }}")));
     let refused = shop.call("config check");
     assert!(!refused.status.success());
     assert!(format!("{}{}", refused.output, refused.log).says("[config_conflict] … 7 headers"));

@@ -21,7 +21,12 @@ fn add_sources(directory: &Path, sources: &mut Vec<(PathBuf, String)>) {
             add_sources(&path, sources);
         } else if path.extension().is_some_and(|extension| extension == "rs" || extension == "sql") {
             let text = fs::read_to_string(&path).unwrap();
-            let product = text.split("\nmod tests {").next().unwrap().to_owned();
+            let product = text
+                .replace("\npub(crate) mod tests {", "\nmod tests {")
+                .split("\nmod tests {")
+                .next()
+                .unwrap()
+                .to_owned();
             sources.push((path, product));
         }
     }

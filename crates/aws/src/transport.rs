@@ -17,9 +17,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use batches::Batches;
 use entry::Entry;
 use options::{Options, Service};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::util::options::OptionError;
 use walpost_http::{Client, Uri};
 use walpost_sink::{

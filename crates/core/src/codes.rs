@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 /// Defines a section of the table, and a constant for each of its codes.
 macro_rules! section {

@@ -6,7 +6,6 @@ pub(crate) mod json_object;
 pub mod nearest;
 pub mod options;
 pub mod quotable;
-pub mod quoting;
 #[cfg(test)]
 pub(crate) mod random;
 pub(crate) mod slab;

@@ -1,6 +1,6 @@
 //! Converts Connect values into TOML: quoting, redacting secrets, and translating `ConfigProvider` references.
 
-pub(crate) use walpost_core::util::quoting::toml_string as quoted;
+pub(crate) use walpost_core::quoting::toml_string as quoted;
 
 /// Escapes a value so that walpost finds no reference in it. walpost reads `$$` as one `$`, and needs the escape only
 /// before `{` or `$`.

@@ -15,10 +15,10 @@ use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
 use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::util::topic_name;
 
 use crate::client::context::{Context, MISADVERTISED, NEVER_ANSWERED};

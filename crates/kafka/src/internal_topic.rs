@@ -3,6 +3,7 @@
 //! This module does not interpret their records. A [`TopicSpec`] supplies each topic's settings and the nouns for its
 //! messages.
 
+use crate::client::classify::UNKNOWN_SERVERS;
 use std::time::{Duration, Instant};
 
 use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifier};
@@ -11,10 +12,10 @@ use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::util::topic_name;
 
 use crate::client::create_topic::{NewTopic, Refusal};
@@ -156,9 +157,6 @@ pub(crate) fn write_problem(failure: &Failure) -> Problem {
     }
     problem
 }
-
-/// Stands in for the bootstrap servers in a command when the error does not carry them.
-pub(crate) const UNKNOWN_SERVERS: &str = "<broker>";
 
 /// Returns the bootstrap servers as one shell word, for the `--bootstrap-server` option of Kafka's tools.
 pub(crate) fn bootstrap_argument(settings: &Settings) -> String {
@@ -356,7 +354,7 @@ pub(crate) const PARTITION: i32 = 0;
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::diagnostics::severity::Severity;
+    use walpost_core::severity::Severity;
 
     use super::*;
 

@@ -10,6 +10,7 @@ mod origin;
 mod records;
 
 use std::collections::BTreeMap;
+use walpost_core::continuity::Entries;
 
 pub use apply::Applied;
 pub use backlog::backlog;
@@ -22,12 +23,15 @@ pub use listing::{Lister, UnprovenRows, await_writers};
 pub use origin::{is_slot_read, oldest_row_xid, origin};
 pub use records::{RecordStore, Stored, stored_periods};
 
-use crate::admin::recorded_sql::ENTRIES;
+use crate::admin::recorded_sql;
 use crate::own_records::observation::Observation;
 pub use crate::retention::stored_ranges::stored_ranges;
 
 /// The format version of a period and of a range. A row of another version proves nothing.
 const FORMAT_VERSION: i32 = 1;
+
+/// The publication entries of each outbox.
+const ENTRIES: Observation<Entries> = Observation::new(recorded_sql::ENTRIES);
 
 /// See [`Records::deletes`](walpost_core::continuity::Records::deletes).
 const DELETES: Observation<BTreeMap<String, i64>> = Observation::new("deletes_1");

@@ -27,6 +27,7 @@ pub mod json_fields;
 pub mod objects;
 pub mod own_records;
 pub mod poll;
+mod relay_tables;
 pub mod retention;
 pub mod row_state;
 pub mod sample;

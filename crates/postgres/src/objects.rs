@@ -1,22 +1,18 @@
 //! The list of all objects that walpost can create in a database, with their SQL, purpose, owner and grants.
 //!
-//! To add a table or a function, declare it in [`tables`] or [`functions`], and let the relay want it. The plans of
-//! `init`, `config sql` and `remove` follow from that.
+//! To add a table or a function, declare it in [`relay_tables`](crate::relay_tables) or [`functions`], and let the
+//! relay want it. The plans of `init`, `config sql` and `remove` follow from that.
 
 pub(crate) mod functions;
 pub mod outboxes;
-pub(crate) mod tables;
 
 use walpost_core::codes::{self, Code};
 use walpost_core::table::TableName;
 
 pub use self::functions::Functions;
-pub use self::tables::RelayTable;
 use crate::client::identifier::SlotName;
 pub use crate::client::sql::TableAccess;
-
-/// Starts each file in `migrations/`, so that it runs by itself.
-const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";
+pub use crate::relay_tables::RelayTable;
 
 /// An object that setup creates or changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,12 +71,6 @@ impl Object {
             _ => None,
         }
     }
-}
-
-/// Returns a file of `migrations/` for use in a plan, which creates the schema in a step of its own. `CREATE SCHEMA`
-/// needs the CREATE privilege on the database even if the schema exists.
-pub(crate) fn without_schema(migration: &str) -> String {
-    migration.replace(CREATE_SCHEMA, "")
 }
 
 #[cfg(test)]

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::severity::Severity;
 use walpost_core::time::Moment;
 
 use crate::{Connection, lock};

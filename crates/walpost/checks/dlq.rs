@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::dlq::Inventory;
 use walpost_core::dlq::admin::{Filter, Listed, State};
 use walpost_core::dlq::counts::DlqCounts;
@@ -13,6 +12,7 @@ use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::Reason;
+use walpost_core::severity::Severity;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::Error;

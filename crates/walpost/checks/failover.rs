@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::fill::{self, CommitTimes, Effect, Facts, TableFacts};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::standby::{self, AbsentStandby, Server, SlotCopy};
 use walpost_postgres::client::sql;

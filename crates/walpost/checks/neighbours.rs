@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::blockers::{self, Blocked, Blocker};
 use walpost_postgres::admin::inspect::describe_processes;

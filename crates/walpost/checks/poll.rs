@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use walpost_core::codes;
 use walpost_core::delivery::throttle::RateLimit;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::poll::BUCKETS;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::wal::startup::SlotState;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_literal;

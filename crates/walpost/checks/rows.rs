@@ -2,12 +2,12 @@
 
 use futures_util::future::try_join_all;
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::dlq::OnBadRow;
 use walpost_core::fill::Deleted;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::severity::Severity;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::admin::table_costs::table_costs;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use walpost_core::codes;
 use walpost_core::codes::Code;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::router::Target;
+use walpost_core::severity::Severity;
 use walpost_postgres::admin::functions::denied_functions;
 
 use super::{Checked, Context, User};

@@ -1,9 +1,9 @@
 //! Checks what `init` creates, and who can use it.
 
 use walpost_core::codes::Code;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::position::Checkpoint;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 use walpost_postgres::Error as PostgresError;

@@ -2,10 +2,10 @@
 
 use indicatif::{HumanBytes, HumanDuration};
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::wal::recovery::Recovery;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::checks;

@@ -1,10 +1,10 @@
 //! Checks the server, the publications and the outbox tables of WAL mode.
 
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
+use walpost_core::severity::Severity;
 use walpost_postgres::admin::checks::SlotCondition;
 use walpost_postgres::admin::repair::{self, TracksCommits};
 use walpost_postgres::admin::{checks, inspect, patroni};

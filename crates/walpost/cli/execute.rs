@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::time::Duration;
 
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 
 use super::ConfigFile;
 use crate::commands;

@@ -1,8 +1,8 @@
 //! `walpost check`: reports every problem that would stop the relay from running, without changing anything.
 
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 
 use super::{Outcome, counted};
 use crate::checks::{self, Context, Server, User};

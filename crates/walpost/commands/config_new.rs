@@ -23,11 +23,11 @@ mod topic;
 mod url;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
+use walpost_core::quoting::shell_word;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
-use walpost_core::util::quoting::shell_word;
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::admin::{discovery, inspect};
 use walpost_postgres::client::sql;

@@ -2,7 +2,7 @@
 
 use crate::config::problems::unknown_key;
 use toml::de::DeTable;
-use walpost_core::util::quoting::{toml_key, toml_string};
+use walpost_core::quoting::{toml_key, toml_string};
 
 use super::overrides;
 use super::reader::{TomlReader, join};

@@ -8,8 +8,8 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use walpost_core::dlq::OnClosedRoute;
+use walpost_core::quoting::{toml_key, toml_string};
 use walpost_core::router::outbox::Outbox;
-use walpost_core::util::quoting::{toml_key, toml_string};
 
 use self::secrets::Hider;
 use super::finding::KeyFinding;

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;

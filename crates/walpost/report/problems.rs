@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 
 use super::repeats;
 use crate::output::{self, Line};

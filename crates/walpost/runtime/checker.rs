@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::log_finding;
+use walpost_core::severity::Severity;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::standby;
 use walpost_postgres::poll::old_snapshot::old_snapshot;

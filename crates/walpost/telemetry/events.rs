@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
@@ -15,6 +14,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::InvalidOperation;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::rows::Name;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
 use walpost_core::time::{Moment, Timestamp};

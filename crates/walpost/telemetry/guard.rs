@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 use walpost_postgres::admin::usage::Usage;
 
 use crate::config::settings::Guard;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 pub(crate) use catalogue::METRICS;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric as Sample, MetricFamily, MetricType};
 use prometheus::{TEXT_FORMAT, TextEncoder};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_postgres::admin::usage::{SlotUsage, Usage};
 

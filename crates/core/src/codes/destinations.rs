@@ -1,7 +1,7 @@
 //! The codes that the destinations other than Kafka share.
 
 use super::Advice;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 section! {
     OTHER_DESTINATIONS_SECTION: "Other destinations",

@@ -1,7 +1,7 @@
 //! The codes for dead letters.
 
 use super::Advice;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 section! {
     DEAD_LETTERS_SECTION: "Dead letters",

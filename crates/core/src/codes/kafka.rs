@@ -1,7 +1,7 @@
 //! The codes for the brokers and the topics.
 
 use super::Advice;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 section! {
     KAFKA_SECTION: "Kafka",

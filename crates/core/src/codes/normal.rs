@@ -1,7 +1,7 @@
 //! The codes for events that need no action.
 
 use super::Advice;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 section! {
     NORMAL_OPERATION_SECTION: "Normal operation",

@@ -1,7 +1,7 @@
 //! The codes for repairs, backfills, pruning and comparisons.
 
 use super::Advice;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 section! {
     REPAIR_SECTION: "Repair",

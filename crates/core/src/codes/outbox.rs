@@ -1,7 +1,7 @@
 //! The codes for the publication and the outbox tables.
 
 use super::Advice;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 section! {
     PUBLICATION_AND_OUTBOX_TABLES_SECTION: "Publication and outbox tables",

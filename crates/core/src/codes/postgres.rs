@@ -1,7 +1,7 @@
 //! The codes for the connection to PostgreSQL and the server's settings.
 
 use super::Advice;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 section! {
     POSTGRESQL_CONNECTION_SECTION: "PostgreSQL connection",

@@ -1,7 +1,7 @@
 //! The codes for the relay's state.
 
 use super::Advice;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 section! {
     RELAY_STATE_SECTION: "Relay state",

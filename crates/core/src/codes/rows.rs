@@ -1,7 +1,7 @@
 //! The codes for rows that cannot become records.
 
 use super::Advice;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 section! {
     ROWS_AND_RECORDS_SECTION: "Rows and records",

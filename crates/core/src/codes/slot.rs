@@ -1,7 +1,7 @@
 //! The codes for the slot and the checkpoint.
 
 use super::Advice;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 section! {
     SLOT_SECTION: "Slot",
@@ -105,7 +105,6 @@ section! {
     CHECKPOINT_UNREACHABLE = "checkpoint_unreachable": "The checkpoint table cannot be queried.";
     CHECKPOINT_UNREADABLE = "checkpoint_unreadable": "The checkpoint topic cannot be read.";
     CHECKPOINT_WRITE_FAILED = "checkpoint_write_failed" (Passing): "The checkpoint could not be written.";
-    CHECKPOINT_REFUSED = "checkpoint_refused": "The checkpoint store returned another error.";
     CHECKPOINT_FILE_FAILED = "checkpoint_file_failed": "The checkpoint file cannot be read or written.";
     CHECKPOINT_FILE_LOCKED = "checkpoint_file_locked": "Another process holds the checkpoint file. The relay waits.";
     CHECKPOINT_TABLE_MISSING = "checkpoint_table_missing": "`walpost.checkpoint` does not exist. Run `walpost init`.";

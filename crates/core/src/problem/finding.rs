@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use super::Problem;
 use super::hint::Hint;
 use crate::codes::Code;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 
 /// A problem, and how serious it is.
 #[derive(Debug, Clone, PartialEq, Eq)]

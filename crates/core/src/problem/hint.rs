@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
-use crate::util::quoting::shell_word;
+use crate::quoting::shell_word;
 
 /// The `-c` option of this process, with a leading space. Unset if the file is found without the option.
 static CONFIG_OPTION: OnceLock<String> = OnceLock::new();

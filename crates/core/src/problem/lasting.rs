@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::finding::Finding;
 use crate::codes::Code;
-use crate::diagnostics::severity::Severity;
+use crate::severity::Severity;
 pub use crate::{log_finding, raise};
 
 /// How long a condition is shown after it was last raised.

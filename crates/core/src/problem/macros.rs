@@ -16,7 +16,7 @@ macro_rules! log_finding {
         )
     };
     ($finding:expr $(, $($fields:tt)+)?) => {{
-        use $crate::diagnostics::severity::Severity;
+        use $crate::severity::Severity;
         let finding: &$crate::problem::finding::Finding = $finding;
         let _logged = $crate::problem::logged::Logged::begin(finding);
         match finding.severity {

@@ -11,6 +11,9 @@ use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::time::Timestamp;
 
+/// Stands in for the bootstrap servers in a command when the error does not carry them.
+pub(crate) const UNKNOWN_SERVERS: &str = "<broker>";
+
 /// The code for a record that librdkafka reported as delivered, although no broker acknowledged it.
 pub(crate) const UNACKNOWLEDGED: Code = Code::NoOffset;
 

@@ -70,7 +70,7 @@ pub async fn too_old_for_transactions(settings: &Settings, topics: &[String]) ->
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::diagnostics::severity::Severity;
+    use walpost_core::severity::Severity;
 
     use super::*;
     use crate::settings::Limits;

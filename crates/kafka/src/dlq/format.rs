@@ -58,6 +58,8 @@ impl DecodeError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Document {
     pub(super) dead_letter: DeadLetter,
+    /// The reason as it is stored. That of another release may have no code, or one that this release does not know.
+    pub(super) reason: Option<String>,
     pub(super) first_at: Timestamp,
 }
 
@@ -195,7 +197,8 @@ pub(super) fn read_document(row: &RowId, bytes: &[u8]) -> Result<Document, Decod
         },
         row: source_row,
     };
-    Ok(Document { dead_letter, first_at: fields.time("first_at")? })
+    let reason = fields.optional_text("reason")?.map(str::to_owned);
+    Ok(Document { dead_letter, reason, first_at: fields.time("first_at")? })
 }
 
 fn read_record(row: &RowId, fields: Map<String, Value>) -> Result<Record, DecodeError> {

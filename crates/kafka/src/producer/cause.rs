@@ -36,7 +36,7 @@ impl PurgeCause {
 
     pub(super) fn failure(&self, client: &Client, code: Code, record: &Undelivered<'_>) -> Failure {
         match self {
-            Self::Other => classify::failure(code, record, crate::internal_topic::UNKNOWN_SERVERS),
+            Self::Other => classify::failure(code, record, classify::UNKNOWN_SERVERS),
             Self::LoginFailed(failure) => failure.clone(),
             Self::Fatal(fatal) => client.context().failure(*fatal, record),
         }

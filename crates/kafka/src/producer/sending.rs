@@ -9,12 +9,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::port::{Refusal, Ticket};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, raise};
 use walpost_core::record::Record;
+use walpost_core::severity::Severity;
 
 use super::batching::{Batch, Destination, Entry, FIRST_CLIENT, Partitions};
 use super::cause::PurgeCause;

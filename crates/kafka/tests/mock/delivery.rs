@@ -15,9 +15,9 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::Class;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
 use walpost_core::record::{Header, Headers, Record};
+use walpost_core::severity::Severity;
 use walpost_kafka::{Producer, Settings, check};
 
 use crate::cluster::{Cluster, Harness, LIMITS, TIMEOUT, cluster, record, settings};

@@ -6,8 +6,8 @@ use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use tokio::time::{Instant, timeout};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::port::Sink as _;
+use walpost_core::severity::Severity;
 use walpost_kafka::{Producer, check};
 
 use crate::cluster::{Harness, TIMEOUT, cluster, settings};

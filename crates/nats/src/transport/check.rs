@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
-use walpost_core::util::quoting::shell_word;
+use walpost_core::quoting::shell_word;
+use walpost_core::severity::Severity;
 use walpost_sink::{
     ErrorKind, SHORT_RETENTION_SECONDS, SendError, Servers, Subscribers, blocked, closed_route, is_older,
     unsafe_setting, untested,

@@ -13,9 +13,9 @@ pub use failover::{failover, patroni, synchronous_name};
 pub(crate) use tables::heirs;
 pub use tables::{filters, unreferable};
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 

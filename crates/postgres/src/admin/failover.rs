@@ -97,7 +97,7 @@ pub async fn enable(settings: &ConnectionSettings, endpoint: &Endpoint, slot: &S
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::diagnostics::severity::Severity;
+    use walpost_core::severity::Severity;
 
     use super::*;
 

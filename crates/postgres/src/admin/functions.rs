@@ -3,9 +3,9 @@
 //! The server checks the privilege for each function that a statement names, even in a branch that it does not take.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};

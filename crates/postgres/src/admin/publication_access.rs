@@ -6,7 +6,7 @@ use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::client::sql::{Session, field};
 use crate::objects::RelayTable;
-use crate::objects::tables::READ_AND_WRITE;
+use crate::relay_tables::READ_AND_WRITE;
 
 const OWNER: &str = "
 SELECT pg_get_userbyid(pubowner)::text AS owner, pg_has_role(pubowner, 'USAGE') AS is_held, current_user::text AS role

@@ -4,16 +4,14 @@
 //! one, but only if the stored entry was still true. Otherwise it would hide an earlier change. A migration runs without
 //! walpost, which is why this is SQL and no part of the plan.
 
-use walpost_core::continuity::Entries;
 use walpost_core::table::TableName;
 
 use crate::admin::publication_sql::table_list;
 use crate::catalog_sql::members_of;
 use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
-use crate::own_records::observation::Observation;
 
 /// The member of `walpost.publisher.observed` that has the publication entries.
-pub(crate) const ENTRIES: Observation<Entries> = Observation::new("publications");
+pub(crate) const ENTRIES: &str = "publications";
 
 /// Returns an expression for a table's entry as JSON, which is NULL unless the publication has its inserts. The
 /// arguments are expressions for a name and an OID. A pattern has the OID NULL.

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use walpost_core::codes::Code;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::severity::Severity;
 
 /// Reports a setting that is ignored, or that weakens each connection.
 pub(crate) fn weak_setting(problem: Problem) {

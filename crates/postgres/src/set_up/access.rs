@@ -16,8 +16,8 @@ use walpost_core::table::TableName;
 use super::facts::owners::name_arrays;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
-use crate::objects::tables::READ_AND_WRITE;
 use crate::objects::{Functions, RelayTable};
+use crate::relay_tables::READ_AND_WRITE;
 
 /// `PUBLIC` may read the hashes of dropped and erased events, which is no access to the relay's tables.
 const ACCESS: &str = "

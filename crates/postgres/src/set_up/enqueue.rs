@@ -187,7 +187,7 @@ fn installation(outbox: &Outbox, insert: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::objects::without_schema;
+    use crate::relay_tables::without_schema;
 
     #[test]
     fn parts_match_the_migration() {

@@ -9,7 +9,7 @@ use walpost_core::table::TableName;
 
 use super::facts::privileges::{Privileges, Target};
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
-use crate::objects::tables::ADVANCE_SEQUENCE;
+use crate::relay_tables::ADVANCE_SEQUENCE;
 
 #[derive(Debug)]
 pub(crate) struct Grants<'a> {

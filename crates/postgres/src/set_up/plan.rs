@@ -15,10 +15,10 @@ mod wal_tests;
 
 use walpost_core::codes;
 use walpost_core::codes::Code;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
 use self::ownership::Ownership;

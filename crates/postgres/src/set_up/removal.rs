@@ -12,10 +12,10 @@ use crate::client::identifier::quote_identifier;
 use crate::client::sql::{Session, field};
 use crate::objects::functions::ENQUEUE;
 use crate::objects::outboxes::{BLOCKING_INDEX, ID_INDEX, READY_INDEX, TIMED_INDEX, TRIGGERS};
-use crate::objects::tables::EVENT_NUMBERS;
 use crate::objects::{Functions, Object, RelayTable};
 use crate::own_records::sequences::has_event_numbers;
 use crate::poll::triggers::Function;
+use crate::relay_tables::EVENT_NUMBERS;
 
 /// Lists walpost's objects in its schema, the objects elsewhere that depend on them, and the other objects in that schema.
 ///

@@ -4,9 +4,9 @@ use futures_util::{StreamExt as _, stream};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_sink::{
     ErrorKind, SHORT_RETENTION_SECONDS, SendError, Subscribers, blocked, closed_route, is_loopback, unsafe_setting,
     untested,

@@ -1,6 +1,6 @@
 //! Builds the text of the file, with the CHECK and DECIDE comments that the importer also writes.
 
-use walpost_core::util::quoting::{is_terminal_control, toml_string};
+use walpost_core::quoting::{is_terminal_control, toml_string};
 use walpost_import::options::DECIDE_PREFIX;
 use walpost_import::text::literal;
 

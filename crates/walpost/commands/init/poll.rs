@@ -2,7 +2,7 @@
 
 mod steps;
 
-use walpost_core::diagnostics::severity::Severity;
+use walpost_core::severity::Severity;
 use walpost_postgres::admin::inspect::unique_indexes::was_polled;
 use walpost_postgres::client::sql;
 use walpost_postgres::objects::{Object, RelayTable};

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::position;
+use walpost_core::severity::Severity;
 use walpost_postgres::admin::usage::Usage;
 use walpost_postgres::dlq::admin::Tally;
 

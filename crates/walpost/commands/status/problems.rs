@@ -1,8 +1,8 @@
 //! Merges what the checks have found with what the relay reports, so that each problem is listed once.
 
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 
 use crate::operations::monitoring::endpoint::{Readiness, Reported};
 use crate::telemetry::findings::List;

@@ -9,10 +9,10 @@
 
 pub(crate) mod local_time;
 
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::pgoutput::{Column, Relation};
 use walpost_core::router::outbox::Outbox;
+use walpost_core::severity::Severity;
 use walpost_core::table::description::{ColumnDescription, Description};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{Publication, Table};

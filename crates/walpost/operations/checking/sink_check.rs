@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::position::{Identity, Timeline};
 use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::Header;
 use walpost_core::record::Record;
+use walpost_core::severity::Severity;
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Connection, ErrorKind, Message, SendError};
 

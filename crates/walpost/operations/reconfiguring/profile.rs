@@ -155,7 +155,7 @@ pub(crate) fn digest(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use walpost_core::diagnostics::severity::Severity;
+    use walpost_core::severity::Severity;
 
     use super::*;
 

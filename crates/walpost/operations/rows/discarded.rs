@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::dlq::admin::{Filter, State};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::router::outbox::Outbox;
+use walpost_core::severity::Severity;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;

@@ -1,11 +1,11 @@
 //! Inspects and opens the outbox table of poll mode.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::dlq::OnBadRow;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;

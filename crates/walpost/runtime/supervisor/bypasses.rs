@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::log_finding;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::checks;
 use walpost_postgres::admin::inspect::{InsertPath, Publication};

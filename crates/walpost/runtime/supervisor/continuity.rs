@@ -8,10 +8,10 @@ use walpost_core::codes;
 use walpost_core::continuity::{
     Assessment, Certainty, Change, Entries, LateEntry, Occasion, OutboxFacts, PlanNotice, ServerPoint,
 };
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_postgres::Error;
 use walpost_postgres::admin::inspect::LateMember;

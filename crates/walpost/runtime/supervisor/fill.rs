@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime};
 use walpost_core::problem::logged;
+use walpost_core::severity::Severity;
 use walpost_core::wal::recovery::{MAX_UNFINISHED_FILLS, Recovery};
 use walpost_core::wal::startup::StartState;
 

@@ -1,8 +1,8 @@
 //! The constant text for each problem: its title, and the next step for a caller that may not see its message.
 
 use walpost_core::codes::{Advice, Code};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 
 const SEE_STATUS: &str = "Run `walpost status`, which shows the cause and the next step.";
 

@@ -1,10 +1,10 @@
 //! Collects what the relay knows to be wrong, and gives each problem a title.
 
 use walpost_core::codes::{self, Advice};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::{Hint, Part};
+use walpost_core::severity::Severity;
 
 use super::advice;
 use super::report::{Level, PageProblem, shortened};

@@ -105,7 +105,7 @@ fn unchanged_or_binary_cell_error_names_the_column() {
             match (*name, result) {
                 ("type", result) => assert!(result.is_ok(), "unused columns are not checked"),
                 (name, result) => {
-                    assert!(result.unwrap_err().into_rejection().to_string().contains(&format!("\"{name}\"")))
+                    assert!(result.unwrap_err().into_rejection().to_string().contains(&format!("\"{name}\"")));
                 }
             }
         }

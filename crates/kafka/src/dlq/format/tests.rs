@@ -117,7 +117,8 @@ fn unusual_dead_letters_round_trip_exactly() {
     for dead_letter in unusual_dead_letters() {
         let text = write_document("orders", &dead_letter, now());
         let read = read_document(&RowId::of(&dead_letter), text.as_bytes()).unwrap();
-        assert_eq!(read, Document { dead_letter, first_at: now() }, "{text}");
+        let reason = dead_letter.cause.stored_reason();
+        assert_eq!(read, Document { dead_letter, reason, first_at: now() }, "{text}");
     }
 }
 

@@ -56,12 +56,12 @@ impl DocumentInfo {
         queue: Option<Arc<ParkingKey>>,
         is_detailed: bool,
     ) -> Self {
-        let Document { dead_letter, first_at } = document;
+        let Document { dead_letter, reason, first_at } = document;
         let value = dead_letter.record.as_ref().and_then(|record| record.value.as_ref());
         let details = || Details {
             table: dead_letter.table.clone(),
             event_id: dead_letter.event_id.clone(),
-            reason: dead_letter.cause.stored_reason(),
+            reason: reason.clone(),
             topic: dead_letter.record.as_ref().map(|record| record.topic.to_string()),
             bytes: dead_letter.row.relation.len() + dead_letter.row.insert.len() + value.map_or(0, bytes::Bytes::len),
         };

@@ -3,9 +3,9 @@
 //! A bypass is an error if it certainly loses rows. It is a warning if that depends on the application.
 
 use walpost_core::codes::{self, Code};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
 use super::{missed_rows_hint, row_movement};

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 
 use crate::admin::inspect::InsertPath;
 use crate::client::identifier::quote_identifier;

@@ -1,6 +1,6 @@
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::position::{SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
 

@@ -15,7 +15,7 @@ use tokio_postgres::Row;
 
 use super::{Session, field};
 use crate::client::error::Error;
-use crate::objects::RelayTable;
+use crate::relay_tables::RelayTable;
 
 const READ: &str = "
 SELECT c.relname::text AS name, has_schema_privilege(c.relnamespace, 'USAGE') AS is_reachable,

@@ -7,15 +7,15 @@ use std::fmt;
 
 use tokio_postgres::Row;
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 use crate::objects::RelayTable;
-use crate::objects::tables::EVENT_NUMBERS;
+use crate::relay_tables::EVENT_NUMBERS;
 
 /// A write also reaches a table's children, and the tables whose foreign keys cascade from it.
 ///

@@ -4,9 +4,9 @@
 //! for `anon` is public, so every visitor could read the events, and insert events of their own.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
 use crate::client::error::Error;

@@ -8,9 +8,9 @@ use super::owners::name_arrays;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 use crate::objects::functions::enqueue_name;
-use crate::objects::tables::{EVENT_NUMBERS, POLLER_SETTINGS, SETTLED_ROWS, Upgrade};
 use crate::objects::{Functions, RelayTable};
 use crate::own_records::sequences;
+use crate::relay_tables::{EVENT_NUMBERS, POLLER_SETTINGS, SETTLED_ROWS, Upgrade};
 use crate::set_up::Wanted;
 
 // The names let the server use its indexes, which matters in a catalog with thousands of tenants.

@@ -1,14 +1,15 @@
 //! Plans the functions in the schema `walpost`.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 
 use super::{Planner, Runner};
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::objects::functions::enqueue_name;
-use crate::objects::{Functions, Object, without_schema};
+use crate::objects::{Functions, Object};
+use crate::relay_tables::without_schema;
 use crate::set_up::enqueue::{self, Columns};
 use crate::set_up::polled_table::NewTable;
 use crate::set_up::{Action, Source, Step, WantedEnqueue};

@@ -8,11 +8,11 @@ mod numbering;
 
 use walpost_core::codes;
 use walpost_core::codes::Code;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::quoting::shell_word;
 use walpost_core::router::outbox::Outbox;
-use walpost_core::util::quoting::shell_word;
+use walpost_core::severity::Severity;
 
 use super::privileges::with_url_of;
 use super::{Plan, Planner, Runner, subject_of};

@@ -6,15 +6,15 @@ use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::quoting::shell_word;
 use walpost_core::table::TableName;
-use walpost_core::util::quoting::shell_word;
 
 use super::relay_tables::is_in_schema;
 use super::{Difference, Planner, Runner, subject_of};
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::objects::functions::enqueue_name;
-use crate::objects::tables::{ADVANCE_SEQUENCE, EVENT_NUMBERS, READ_AND_WRITE};
 use crate::objects::{Functions, Object, RelayTable};
+use crate::relay_tables::{ADVANCE_SEQUENCE, EVENT_NUMBERS, READ_AND_WRITE};
 use crate::set_up::facts::privileges::{Privileges, Target};
 use crate::set_up::grants::Grants;
 use crate::set_up::step::Execution;

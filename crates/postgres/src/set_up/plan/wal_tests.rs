@@ -13,7 +13,7 @@ use crate::admin::publication_sql;
 use crate::client::identifier::SlotName;
 use crate::objects::RelayTable;
 use crate::objects::outboxes::{DEBEZIUM, PARTITIONED, POLLED};
-use crate::objects::tables::SETTLED_ROWS;
+use crate::relay_tables::SETTLED_ROWS;
 use crate::set_up::step::without_semicolon;
 use crate::set_up::{Facts, Need, Source, WalSource, Wanted, script};
 

@@ -98,7 +98,9 @@ fn obstacle(source: &raw::Source, connection: &ConnectionSettings) -> Option<Pro
     let url = source.url.value.as_ref().map_or("", |url| url.value.as_str());
     let has_password_in_url = ConnectionSettings::parameter_in(url, "password").is_some();
     if has_password_in_url || source.password_file.is_set() || source.password_command.is_set() {
-        return Some(conflict("[source] also has a password, password_file or password_command").hint("remove that"));
+        return Some(
+            conflict("the section [source] also has a password, password_file or password_command").hint("remove that"),
+        );
     }
     if matches!(connection.tls().mode, TlsMode::Disable | TlsMode::Prefer) {
         return Some(

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::oid;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::discovery;

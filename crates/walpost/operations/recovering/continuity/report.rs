@@ -2,10 +2,10 @@
 
 use walpost_core::codes;
 use walpost_core::continuity::{Certainty, Change, Obstacle, OpenGap, PlanNotice};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::log_finding;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
 use crate::hint::quoted;

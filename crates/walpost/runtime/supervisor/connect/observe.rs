@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::severity::Severity;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::sessions::announce_different_standby;

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use tracing::Level;
 use walpost_core::codes::{self, Code, Nature};
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::rows::Name;
+use walpost_core::severity::Severity;
 
 use super::event::Event;
 use crate::output::ProblemLines;

@@ -2,8 +2,8 @@
 
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 
 use super::TablePlanner;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};

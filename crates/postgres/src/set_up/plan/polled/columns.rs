@@ -1,8 +1,8 @@
 //! Plans the columns that an existing table lacks, and reports those of a wrong type.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 
 use super::TablePlanner;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};

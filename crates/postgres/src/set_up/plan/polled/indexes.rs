@@ -4,8 +4,8 @@
 //! own index then only attaches those.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
 use super::TablePlanner;

@@ -1,8 +1,8 @@
 //! Reports the columns that a migration has taken from a polled table, because adding them does not restore their values.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
 use walpost_core::problem::hint::Hint;
+use walpost_core::severity::Severity;
 
 use super::TablePlanner;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};

@@ -5,7 +5,7 @@
 //! which is built afterwards. The rows that are already sent need their order too, for a replay.
 
 use walpost_core::codes;
-use walpost_core::diagnostics::severity::Severity;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
 use super::TablePlanner;

@@ -1,6 +1,7 @@
 //! The relay's own tables. They stay with the role that creates them, and a relay's role gets [`READ_AND_WRITE`].
 
-use super::without_schema;
+/// Starts each file in `migrations/`, so that it runs by itself.
+const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";
 
 /// What a relay needs on each of its tables.
 pub(crate) const READ_AND_WRITE: &str = "SELECT, INSERT, UPDATE, DELETE";
@@ -13,7 +14,7 @@ pub(crate) const EVENT_NUMBERS: &str = "sequence";
 
 macro_rules! migration {
     ($file:literal) => {
-        include_str!(concat!("../../../../migrations/", $file))
+        include_str!(concat!("../../../migrations/", $file))
     };
 }
 
@@ -179,4 +180,10 @@ fn essential(names: &'static [&'static str], purpose: &'static str, migration: &
 
 fn support(names: &'static [&'static str], purpose: &'static str, migration: &'static str) -> Declaration {
     Declaration { is_support: true, ..essential(names, purpose, migration) }
+}
+
+/// Returns a file of `migrations/` for use in a plan, which creates the schema in a step of its own. `CREATE SCHEMA`
+/// needs the CREATE privilege on the database even if the schema exists.
+pub(crate) fn without_schema(migration: &str) -> String {
+    migration.replace(CREATE_SCHEMA, "")
 }
