@@ -177,7 +177,7 @@ fn row_error(reason: &str) -> Cause {
 }
 
 fn route_error(reason: &str) -> Cause {
-    Cause::Route(Problem::new(codes::TOPIC_MISSING, reason).into())
+    Cause::Route(Problem::new(codes::DESTINATION_ROUTE_CLOSED, reason).into())
 }
 
 /// Adds dead letters 1 to 3 with key `a`, 4 and 5 with key `b`, and 6 without a key.

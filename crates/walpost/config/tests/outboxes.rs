@@ -141,7 +141,12 @@ fn plain_keys_are_other_spellings_of_router_options() {
     let parse = |keys: &str| {
         let file =
             format!("[source]\nurl = 'postgres://a@b/c'\n[sink]\ntype = 'stdout'\n[[outbox]]\ntable = 'a.b'\n{keys}");
-        let options = |loaded: Loaded| loaded.settings.outboxes()[0].router.mapping().clone();
+        // Errors name the key as the file spells it.
+        let options = |loaded: Loaded| {
+            let mut mapping = loaded.settings.outboxes()[0].router.mapping().clone();
+            mapping.option_keys.clear();
+            mapping
+        };
         parse_fake(&file).map(options).map_err(|errors| errors.iter().map(ToString::to_string).collect::<String>())
     };
     for (plain, option) in [

@@ -88,6 +88,7 @@ fn aborted(class: DeliveryClass) -> AttemptEnd {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one case for each ending")]
 fn maps_each_attempt_end_to_its_decision() {
     type End = AttemptEnd;
     const FILE: &str = "[checkpoint_file_failed]";
