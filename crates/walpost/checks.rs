@@ -138,7 +138,8 @@ impl Check {
     /// Returns whether the context's user runs this check in the relay's mode.
     pub(crate) fn applies(&self, context: &Context) -> bool {
         let other_mode = if context.configured.is_polling() { Scope::Wal } else { Scope::Poll };
-        self.scope != other_mode && context.user.is_among(self.users) && !self.is_too_late(context)
+        let lacks_file = self.rules.contains(&Rule::NeedsFile) && context.configured.description().is_some();
+        self.scope != other_mode && !lacks_file && context.user.is_among(self.users) && !self.is_too_late(context)
     }
 
     fn is_too_late(&self, context: &Context) -> bool {
@@ -208,6 +209,9 @@ impl Check {
         let mut findings = (self.run)(context).await?;
         if context.observer().is_some() {
             findings.retain(|finding| !observer::is_about_privileges(finding));
+        }
+        if self.kind == Kind::Advice {
+            findings.retain(|finding| finding.is_error() || !context.configured.accepts(finding.code));
         }
         if self.kind == Kind::Advice && context.user == User::Status {
             findings.retain(is_error);

@@ -14,13 +14,16 @@ mod execute;
 mod help;
 mod import;
 mod leading_config;
+mod pause;
 mod reference;
 mod repair;
 mod setup;
 #[cfg(test)]
 mod suggested_commands;
 mod tables;
+mod target;
 
+use self::target::RelayChoice;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -111,6 +114,16 @@ enum Command {
     /// with 5 while a dead letter is open. Waits for a backfill, but not for open transactions or events that are
     /// scheduled for later. Needs only the database, and changes nothing. See `walpost man --read waiting`.
     Wait(Wait),
+    /// Stop publishing all events or one topic, until `walpost resume`
+    ///
+    /// The pause is stored in the database, so it outlasts a restart. The command succeeds once no instance sends such
+    /// an event. No event is lost. See `walpost man --read pausing`.
+    #[command(after_long_help = pause::EXAMPLES)]
+    Pause(pause::Pausing),
+    /// End a pause
+    ///
+    /// Without --topic, ends the pause of the whole relay, and leaves paused topics as they are.
+    Resume(pause::Pausing),
     /// Print new events as they would be published; consumes nothing
     ///
     /// Applies the filters, contracts and redaction of the configuration. Prints JSON lines into a pipe, and a readable
@@ -234,10 +247,27 @@ struct Run {
 #[derive(Debug, Args)]
 struct Wait {
     #[command(flatten)]
-    config: ConfigFile,
+    target: RelayChoice,
     /// How long to wait, such as 30s or 5m
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,
+    /// Do not fail for the dead letters from before this command, or from before TIME
+    ///
+    /// An event can fail before this command starts. So a script that has just written events should give the time at
+    /// which it began, or an age such as 10m.
+    #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = time)]
+    #[allow(clippy::option_option, reason = "clap's type for a flag with an optional value")]
+    ignore_old_dead_letters: Option<Option<Timestamp>>,
+}
+
+impl Wait {
+    fn ignored(&self) -> commands::Ignored {
+        match self.ignore_old_dead_letters {
+            None => commands::Ignored::None,
+            Some(None) => commands::Ignored::Open,
+            Some(Some(time)) => commands::Ignored::Before(time),
+        }
+    }
 }
 
 const MAN_EXAMPLES: &str = "Examples:
@@ -261,7 +291,7 @@ fn detail(is_verbose: bool) -> Detail {
 #[derive(Debug, Args)]
 struct Status {
     #[command(flatten)]
-    config: ConfigFile,
+    target: RelayChoice,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -272,7 +302,7 @@ struct Status {
     ///
     /// Queries the relay at http.listen every two seconds, and does not connect to the database. Shows the relay's
     /// state, open dead letters, throughput, lag and topics. See `walpost man --read monitoring#status-page`.
-    #[arg(long, conflicts_with = "json")]
+    #[arg(long, conflicts_with_all = ["json", "url"])]
     watch: bool,
 }
 
@@ -465,36 +495,38 @@ fn perform(command: Command) -> Exit {
         Command::Tail(tail) => with_options(Purpose::Routing, tail.into_options(), commands::tail),
         Command::Replay(replay) => with_options(Purpose::Sending, replay.into_options(), commands::replay),
         Command::Explain(explain) => {
-            let (config, options) = explain.into_options();
-            inspecting(&config, |settings| commands::explain(settings, options))
+            let (target, options) = explain.into_options();
+            target.run(|settings| commands::explain(settings, options))
         }
         Command::History(history) => {
-            let (config, options) = history.into_options();
-            inspecting(&config, |settings| commands::history(settings, options))
+            let (target, options) = history.into_options();
+            target.run(|settings| commands::history(settings, options))
         }
         Command::Remove { config, options } => inspecting(&config, |settings| commands::remove(settings, options)),
         Command::Archive(archive) => finish(async move { archive.run() }),
         Command::Reconcile(reconcile) => with_options(Purpose::Sending, reconcile.into_options(), commands::reconcile),
         #[cfg(feature = "kafka")]
         Command::Shadow(shadow) => with_options(Purpose::Sending, shadow.into_options(), commands::shadow),
-        Command::Status(Status { config, watch: true, .. }) => {
-            without_database(Purpose::Watching, &config, commands::watch)
+        Command::Status(Status { target, watch: true, .. }) => {
+            without_database(Purpose::Watching, &target.config, commands::watch)
         }
-        Command::Status(Status { config, json, verbose, .. }) => {
+        Command::Status(Status { target, json, verbose, .. }) => {
             let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
-            inspecting(&config, |settings| commands::status(settings, form, detail(verbose)))
+            target.run(|settings| commands::status(settings, form, detail(verbose)))
         }
-        Command::Wait(Wait { config, timeout }) => inspecting(&config, |settings| commands::wait(settings, timeout)),
+        Command::Wait(wait) => wait.target.run(|settings| commands::wait(settings, wait.timeout, wait.ignored())),
+        Command::Pause(pause) => pause.target.run(|settings| commands::pause(settings, pause.options())),
+        Command::Resume(resume) => resume.target.run(|settings| commands::resume(settings, resume.options())),
         Command::Contract(contract) => finish(async { contract.perform() }),
         Command::Dlq(dlq::Command::Action(dlq)) => {
             let note = dlq.note();
             let only_failed = dlq.selects_only_failed();
-            let (config, action) = dlq.into_action();
-            inspecting(&config, |settings| commands::dlq(settings, action, note, only_failed))
+            let (target, action) = dlq.into_action();
+            target.run(|settings| commands::dlq(settings, action, note, only_failed))
         }
         Command::Dlq(dlq::Command::Erase(erase)) => {
-            let (config, options) = erase.into_options();
-            inspecting(&config, |settings| commands::erase(settings, options))
+            let (target, options) = erase.into_options();
+            target.run(|settings| commands::erase(settings, options))
         }
         Command::Config(command) => perform_config(command),
         Command::Completions { shell } => write_out(&commands::completions(Cli::command(), shell)),

@@ -10,6 +10,7 @@
 mod characters;
 mod constant_headers;
 pub(crate) mod contract_files;
+pub(crate) mod description;
 pub(crate) mod environment;
 mod field;
 pub(crate) mod finding;
@@ -176,7 +177,9 @@ fn parse_without(
     match settings {
         Some(mut settings) if !has_errors => {
             settings.is_imported = text.contains(IMPORT_HEADING);
+            settings.set_stored_keys(description::StoredKeys::of(root.get_ref(), env));
             let mut warnings = overrides.locate(warnings);
+            warnings.retain(|warning| !settings.accepts(warning.problem.code));
             warnings.extend(overrides.ignored);
             warnings.extend(overrides.displaced_url);
             Ok(Loaded { settings, warnings })

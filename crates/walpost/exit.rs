@@ -67,6 +67,8 @@ exits! {
     CheckpointRefused = 11,
     /// A server, or for `dlq erase` the relay, is temporarily unreachable; try again (`walpost run` retries itself)
     Unreachable = 12,
+    /// The relay or a topic is paused, so the command would have to wait, or would publish paused events
+    Paused = 13,
     /// Start refused: neither the slot nor a checkpoint exists
     Fresh = 20,
     /// Start refused: a checkpoint exists, but the slot does not

@@ -4,6 +4,7 @@
 //! Only this module chooses the words.
 
 mod events;
+pub(crate) mod pauses;
 pub(crate) mod problems;
 pub(crate) mod repeats;
 
@@ -16,6 +17,7 @@ use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::severity::Severity;
 use walpost_postgres::admin::usage::Usage;
+use walpost_postgres::own_records::pause::Pauses;
 
 use crate::config::Settings;
 use crate::output::{Line, counted};
@@ -37,6 +39,9 @@ pub(crate) struct Report {
     pub(crate) has_backlog: bool,
     pub(crate) events: Events,
     pub(crate) wal: Option<Wal>,
+    pub(crate) pauses: Pauses,
+    /// Whether the reader may not see who has paused what.
+    pub(crate) hides_names: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -115,8 +120,15 @@ impl Report {
         let errors = problems::count(&self.findings, Severity::Error);
         let is_blind = self.errors().any(|error| error.code == codes::STATUS_LIMITED);
         let mut remarks = Vec::from_iter(self.events.failure_remark());
+        if self.pauses.relay.is_none() && !self.pauses.topics.is_empty() {
+            let count = self.pauses.topics.len() as u64;
+            remarks.push(format!("{} {} paused", counted(count, "topic"), if count == 1 { "is" } else { "are" }));
+        }
+        if errors > 0 && self.pauses.relay.is_some() {
+            remarks.push("it is paused".to_owned());
+        }
         if errors == 0 {
-            remarks.extend(self.events.delay_remark().map(str::to_owned));
+            remarks.extend(self.delay_remark().map(str::to_owned));
             match problems::count(&self.findings, Severity::Warning) {
                 0 => {}
                 warnings => remarks.push(format!("it has {}", counted(warnings, "warning"))),
@@ -126,14 +138,21 @@ impl Report {
             _ if errors == 1 && is_blind => ("unknown", "and"),
             _ if errors > 0 => ("unhealthy", "and"),
             Some(state) => (state.as_str(), "and"),
+            None if self.pauses.relay.is_some() => ("paused", "and"),
             None => ("healthy", "but"),
         };
         if remarks.is_empty() { state.to_owned() } else { format!("{state}, {conjunction} {}", remarks.join(", and ")) }
     }
 
+    /// Says that events are late, unless an operator wants that.
+    pub(crate) fn delay_remark(&self) -> Option<&'static str> {
+        self.events.delay_remark().filter(|_| self.pauses.relay.is_none())
+    }
+
     /// Returns the lines that every report has, as far as they are known.
     pub(crate) fn overview(&self) -> Vec<Line> {
-        let mut lines = vec![Line::new("relay", self.relay.text())];
+        let mut lines = pauses::lines(&self.pauses, self.hides_names);
+        lines.push(Line::new("relay", self.relay.text()));
         if let Some(route) = &self.route {
             lines.push(Line::new("outbox", format!("{} -> {}", route.source(), route.destination)));
         }
@@ -242,6 +261,8 @@ mod tests {
 
     fn healthy() -> Report {
         Report {
+            pauses: Pauses::default(),
+            hides_names: false,
             findings: Vec::new(),
             state: None,
             relay: Relay { name: Some("orders".to_owned()), is_polling: false, instances: 0, is_standby: false },
@@ -301,7 +322,7 @@ mod tests {
             |failed, parked| Events { dlq: DlqCounts { failed, parked, ..DlqCounts::default() }, ..Events::default() };
         assert_eq!(headline(with(1, 0)), "healthy, but 1 event has failed");
         assert_eq!(headline(with(0, 2)), "healthy, but 2 events are parked");
-        assert_eq!(headline(Events { is_paused: true, ..Events::default() }), "healthy, but the relay is retrying");
+        assert_eq!(headline(Events { is_retrying: true, ..Events::default() }), "healthy, but the relay is retrying");
         let late = Events { pending: Some(5), oldest: Some(Duration::from_secs(61)), ..Events::default() };
         assert_eq!(headline(late), "healthy, but events are late");
     }

@@ -21,6 +21,7 @@ pub(crate) mod log;
 pub(crate) mod measurements;
 pub(crate) mod metrics;
 pub(crate) mod page;
+mod pauses;
 pub(crate) mod probe;
 mod process;
 pub(crate) mod recorder;

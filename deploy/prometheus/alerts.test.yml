@@ -125,7 +125,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: orders, instance: a, state: closed }
             exp_annotations:
-              summary: a of orders has paused delivery to Kafka
+              summary: a of orders waits for its destination
               runbook_url: docs/runbook.md#the-circuit-breaker-is-open
 
   - name: constant retries fire, and a burst is quiet
@@ -203,6 +203,50 @@ tests:
               summary: orders has dead letters or deferred events in its DLQ
               runbook_url: docs/runbook.md#dead-letters-appear
       - { alertname: WalpostDeadLetters, eval_time: 2m, exp_alerts: [] }
+
+  - name: a pause silences the alerts for waiting events, but not those for WAL, and warns after an hour
+    interval: 1m
+    input_series:
+      - { series: 'walpost_paused_seconds{job="orders", instance="a", topic=""}', values: 0+60x70 }
+      - { series: 'walpost_behind_seconds{job="orders", instance="a"}', values: 0+60x70 }
+      - { series: 'walpost_oldest_pending_age_seconds{job="orders", instance="a"}', values: 0+60x70 }
+      - { series: 'walpost_circuit_breaker_state{job="orders", instance="a", state="closed"}', values: 0x70 }
+      - { series: 'walpost_slot_safe_bytes{job="orders", instance="a"}', values: 5e8x70 }
+    alert_rule_test:
+      - { alertname: WalpostBehind, eval_time: 30m, exp_alerts: [] }
+      - { alertname: WalpostPendingEventOld, eval_time: 30m, exp_alerts: [] }
+      - { alertname: WalpostCircuitBreakerOpen, eval_time: 30m, exp_alerts: [] }
+      - { alertname: WalpostPaused, eval_time: 59m, exp_alerts: [] }
+      - alertname: WalpostPaused
+        eval_time: 62m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: All events of orders have been paused for more than an hour
+              runbook_url: docs/runbook.md#the-relay-is-paused
+      - alertname: WalpostSlotNearItsLimit
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: orders }
+            exp_annotations:
+              summary: The slot of orders is close to max_slot_wal_keep_size, lost or missing
+              runbook_url: docs/runbook.md#wal-grows
+
+  - name: the deferred events of a paused topic are no dead letters, but a failed one is
+    interval: 1m
+    input_series:
+      - { series: 'walpost_paused_seconds{job="orders", instance="a", topic="billing"}', values: 0+60x2 }
+      - { series: 'walpost_dead_letters_open{job="orders", instance="a"}', values: 5 5 6 }
+      - { series: 'walpost_dead_letters_failed{job="orders", instance="a"}', values: 0 0 1 }
+    alert_rule_test:
+      - { alertname: WalpostDeadLetters, eval_time: 1m, exp_alerts: [] }
+      - alertname: WalpostDeadLetters
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: orders has dead letters or deferred events in its DLQ
+              runbook_url: docs/runbook.md#dead-letters-appear
 
   - name: the guard's warning level is reached
     interval: 1m

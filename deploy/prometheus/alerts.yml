@@ -36,6 +36,7 @@ groups:
             walpost_behind_seconds unless on (namespace, job, instance)
             (walpost_state{state=~"starting|reconnecting"} == 1 and on (namespace, job) walpost_ready == 1)
           ) > 60
+          unless on (namespace, job) walpost_paused_seconds{topic=""}
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -49,6 +50,7 @@ groups:
             walpost_oldest_pending_age_seconds unless on (namespace, job, instance)
             (walpost_state{state=~"starting|reconnecting"} == 1 and on (namespace, job) walpost_ready == 1)
           ) > 900
+          unless on (namespace, job) walpost_paused_seconds{topic=""}
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -65,11 +67,13 @@ groups:
 
       - alert: WalpostCircuitBreakerOpen
         # The breaker alternates between open and half_open during an outage.
-        expr: walpost_circuit_breaker_state{state="closed"} == 0
+        expr: |-
+          walpost_circuit_breaker_state{state="closed"} == 0
+          unless on (namespace, job) walpost_paused_seconds{topic=""}
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} has paused delivery to Kafka"
+          summary: "{{ $labels.instance }} of {{ $labels.job }} waits for its destination"
           runbook_url: docs/runbook.md#the-circuit-breaker-is-open
 
       - alert: WalpostRetries
@@ -95,6 +99,13 @@ groups:
           summary: "{{ $labels.job }} holds all events after a failure of class {{ $labels.class }}"
           runbook_url: docs/runbook.md#delivery-is-held
 
+      - alert: WalpostPaused
+        expr: max by (namespace, job, topic) (walpost_paused_seconds) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ or $labels.topic "All" }} events of {{ $labels.job }} have been paused for more than an hour'
+          runbook_url: docs/runbook.md#the-relay-is-paused
+
       - alert: WalpostReconnects
         expr: increase(walpost_reconnects_total[15m]) > 5
         labels: { severity: warning }
@@ -103,7 +114,9 @@ groups:
           runbook_url: docs/runbook.md#the-relay-keeps-reconnecting
 
       - alert: WalpostDeadLetters
-        expr: max by (namespace, job) (walpost_dead_letters_open) > 0
+        expr: |-
+          max by (namespace, job) (walpost_dead_letters_open) > 0
+          unless on (namespace, job) (walpost_paused_seconds and on (namespace, job) walpost_dead_letters_failed == 0)
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has dead letters or deferred events in its DLQ"
@@ -276,7 +289,9 @@ groups:
   - name: walpost-service-level
     rules:
       - alert: WalpostDeadLetterOld
-        expr: max by (namespace, job) (walpost_oldest_dead_letter_age_seconds) > 86400
+        expr: |-
+          max by (namespace, job) (walpost_oldest_dead_letter_age_seconds) > 86400
+          unless on (namespace, job) (walpost_paused_seconds and on (namespace, job) walpost_dead_letters_failed == 0)
         labels: { severity: warning }
         annotations:
           summary: "A row in the DLQ of {{ $labels.job }} has been open for more than a day"

@@ -14,7 +14,7 @@ use crate::support::cpus::reserve_cpu;
 use crate::support::rig::{Rig, WALPOST, breakable_kafka, eventually};
 
 /// One fault for each process and each proxy, including faults that cause duplicates.
-const FAULTS: [Fault; 8] = [
+const FAULTS: [Fault; 9] = [
     Fault::RelayKill,
     Fault::WalsenderKill,
     Fault::SourceCut,
@@ -22,12 +22,19 @@ const FAULTS: [Fault; 8] = [
     Fault::PostgresFreeze,
     Fault::BrokerFreeze,
     Fault::PostgresImmediate,
+    Fault::RelayPause,
     Fault::RelayStop,
 ];
 
 /// The faults that leave a Kafka transaction open, commit it without an acknowledgement, or try to commit it early.
-const EXACTLY_ONCE_FAULTS: [Fault; 5] =
-    [Fault::RelayKill, Fault::AcksLostRelayKill, Fault::LateCommitRequest, Fault::BrokerFreeze, Fault::RelayStop];
+const EXACTLY_ONCE_FAULTS: [Fault; 6] = [
+    Fault::RelayKill,
+    Fault::AcksLostRelayKill,
+    Fault::LateCommitRequest,
+    Fault::BrokerFreeze,
+    Fault::RelayPause,
+    Fault::RelayStop,
+];
 
 /// Injects the faults in order. Asserts that the run passes, and that it exercised every fault, rollbacks and the DLQ.
 #[track_caller]
@@ -90,6 +97,7 @@ fn three_polling_relays_lose_nothing_and_keep_order() {
         poll::Fault::LateCommit,
         poll::Fault::PostgresKill,
         poll::Fault::BrokerRestart,
+        poll::Fault::RelayPause,
     ];
     let options = poll::Options { program: WALPOST.as_str().into(), seed: 1, pause: 4 * poll::PAUSE };
     let (pause, lasts) = (Duration::from_millis(100), Duration::from_millis(900));
@@ -116,8 +124,8 @@ fn the_proxy_counts_the_records_that_a_refusal_leaves_unacknowledged() {
     let (earlier, withheld) = (network.abandoned().len(), network.kept_back());
     network.mute();
     rig.sql(
-        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
-         SELECT gen_random_uuid(), 'order', 'key', 'Large', jsonb_agg(md5(n::text)), 1 FROM generate_series(1, 500) AS n",
+        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), \
+             'order', 'key', 'Large', jsonb_agg(md5(n::text)), 1 FROM generate_series(1, 500) AS n",
     );
     eventually("a withheld acknowledgement", || network.kept_back().since(&withheld).count() > 0);
     // The broker has written the record, and will refuse the retry.

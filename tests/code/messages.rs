@@ -169,6 +169,8 @@ fn nothing_decides_by_the_words_of_a_problem() {
         "checks/context.rs",
         // A store keeps a reason only as text, whose command lacks the caller's -c.
         "commands/dlq/reason.rs",
+        // The stored reason of a paused row is a format, which a test pins.
+        "poll/paused.rs",
     ];
     assert_eq!(find(&format!("({text}{search})"), &exempt), BTreeSet::new(), "use its code or its topic");
 }

@@ -5,6 +5,8 @@ mod changes;
 mod hints;
 mod later_years;
 mod neighbours;
+mod on_call;
+mod pausing;
 mod removal;
 mod setup;
 mod terminal;

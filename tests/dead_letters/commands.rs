@@ -33,8 +33,9 @@ fn every_command_suggests_init_when_the_table_is_missing() {
 #[test]
 fn piped_list_prints_one_line_with_the_full_reason_per_entry() {
     let mut fixture = TableFixture::new("listed");
-    fixture.dlq(&["list"]).assert_said(0, &[wording::DLQ_NO_MATCH]);
+    fixture.dlq(&["list"]).assert_said(20, &["[relay_not_set_up]"]);
     two_queues(&mut fixture);
+    fixture.dlq(&["list", "--key", "other"]).assert_said(0, &[wording::DLQ_NO_MATCH]);
     fixture.add(&[dead_letter(7, &"東京 größe\u{1b}[2J'\"".repeat(9), row_error(&"a long reason, ".repeat(30)))]);
     let listed = fixture.dlq(&["list"]);
     listed.assert_said(
@@ -76,9 +77,13 @@ fn filters_work_alone_and_combined() {
     quoted.table = elsewhere;
     quoted.record = None;
     fixture.add(&[quoted]);
-    fixture.database
-        .psql("UPDATE walpost.dead_letter SET first_at = now() - interval '3 hours' WHERE id <= 2; \
-               UPDATE walpost.dead_letter SET state = 'sent', ended_at = now() WHERE id = 3; UPDATE walpost.dead_letter SET state = 'drop' WHERE id = 6")
+    fixture
+        .database
+        .psql(
+            "UPDATE walpost.dead_letter SET first_at = now() - interval '3 hours' WHERE id <= 2; UPDATE \
+               walpost.dead_letter SET state = 'sent', ended_at = now() WHERE id = 3; UPDATE walpost.dead_letter SET \
+               state = 'drop' WHERE id = 6",
+        )
         .unwrap();
     let now =
         fixture.value("SELECT to_char(now() AT TIME ZONE 'UTC' - interval '1 hour', 'YYYY-MM-DD\"T\"HH24:MI:SS\"Z\"')");

@@ -25,6 +25,7 @@ pub mod dlq;
 pub mod fill;
 pub mod guard;
 pub mod matching;
+pub mod pause;
 pub mod poll;
 pub mod port;
 pub mod position;

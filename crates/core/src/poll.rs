@@ -44,6 +44,10 @@ use crate::record::Record;
 /// The number of buckets. The table's indexes depend on it, so it cannot change.
 pub const BUCKETS: u8 = 16;
 
+/// The delay of a row whose topic is paused. Only a row with an attempt blocks its key, so it gets one. The sweep that
+/// finds the topic resumed takes back both.
+pub const PAUSED_ROW_DELAY: Duration = Duration::from_hours(10 * 365 * 24);
+
 /// The settings of a [`Poller`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {

@@ -379,7 +379,7 @@ fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> 
         );
         findings.push(Finding::note(codes::TOPIC_SHORT_RETENTION, &subject, message, alter("retention.ms=604800000")));
     }
-    findings
+    findings.into_iter().map(|finding| finding.of_topic(topic)).collect()
 }
 
 /// Compares the topic's `max.message.bytes` with the producer's limits.

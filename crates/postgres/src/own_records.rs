@@ -8,6 +8,7 @@ pub mod horizon;
 pub mod observation;
 pub mod origin;
 pub mod outbox_records;
+pub mod pause;
 pub mod publisher;
 pub mod sequences;
 pub mod statistics;

@@ -50,6 +50,7 @@ pub(crate) mod indexes;
 pub mod join;
 mod lease;
 pub mod old_snapshot;
+mod paused;
 pub mod progress;
 mod prune;
 mod read;

@@ -121,7 +121,8 @@ impl Audit {
 }
 
 fn report_unsafe_setting(finding: Finding, logged: &mut BTreeSet<String>) {
-    if finding.code != codes::DESTINATION_UNSAFE || finding.severity == Severity::Note {
+    if finding.code != codes::DESTINATION_UNSAFE || finding.severity == Severity::Note || lasting::is_accepted(&finding)
+    {
         return;
     }
     if logged.len() >= MAX_WARNINGS {

@@ -1,6 +1,8 @@
 //! The facts that several checks need. Each is read at most once, when the first check asks for it.
 
+use crate::operations::pausing;
 use std::time::Duration;
+use walpost_postgres::own_records::pause::Pauses;
 
 use tokio::sync::OnceCell;
 use walpost_core::codes;
@@ -54,6 +56,8 @@ pub(crate) struct Context {
     pub(crate) is_verbose: bool,
     /// The findings of an earlier run. If it is set, a pattern stands only for the tables that they name.
     pub(crate) rechecked: Option<Vec<Finding>>,
+    /// Whether the running relay has dead letters that have failed.
+    pub(crate) has_failed_events: bool,
     /// How far the relay has got, for the checks before a setup.
     pub(super) newness: Option<Newness>,
     /// The redaction rules of each outbox, which `configured` lacks for some users.
@@ -61,6 +65,7 @@ pub(crate) struct Context {
     sql: OnceCell<sql::Session>,
     observer: OnceCell<Observer>,
     expanded: OnceCell<Settings>,
+    pauses: OnceCell<Pauses>,
     publications: OnceCell<Vec<Publication>>,
     inspection: OnceCell<Inspection>,
     position: OnceCell<Position>,
@@ -93,11 +98,13 @@ impl Context {
             user,
             is_verbose: false,
             rechecked: None,
+            has_failed_events: false,
             newness: None,
             redactions: settings.redaction_matches(),
             sql: OnceCell::new(),
             observer: OnceCell::new(),
             expanded: OnceCell::new(),
+            pauses: OnceCell::new(),
             publications: OnceCell::new(),
             inspection: OnceCell::new(),
             position: OnceCell::new(),
@@ -191,6 +198,10 @@ impl Context {
         self.expanded
             .get_or_try_init(|| patterns::expand_to(sql, &self.configured, |table| self.is_checked(table)))
             .await
+    }
+
+    pub(crate) async fn pauses(&self) -> Result<&Pauses, PostgresError> {
+        self.pauses.get_or_try_init(async || pausing::load(self.sql().await?, &self.configured).await).await
     }
 
     fn is_checked(&self, table: &TableName) -> bool {

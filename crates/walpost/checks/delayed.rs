@@ -1,8 +1,14 @@
-//! Reports the events that a routine change has deferred in WAL mode.
+//! Reports the events that an operator has paused, or that a routine change has deferred in WAL mode.
 
+use crate::operations::pausing;
+use crate::report::pauses;
 use indicatif::HumanDuration;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use walpost_core::codes;
 use walpost_core::dlq::deferral::Deferred;
 use walpost_core::problem::finding::Finding;
+use walpost_core::severity::Severity;
 use walpost_postgres::dlq::deferred::WaitingRows;
 
 use super::{Checked, Context};
@@ -13,9 +19,43 @@ use crate::telemetry::closed_route;
 /// Routes come from rows, so there can be any number. The oldest ones are named.
 const MAX_ROUTES: usize = 20;
 
+const CONFIRMATION_TIME: Duration = Duration::from_secs(5);
+
 pub(super) async fn deferred_rows(context: &Context) -> Checked {
-    let waiting = context.waiting_rows().await?.iter();
-    Ok(waiting.filter_map(|rows| deferred_finding(&context.configured, rows)).take(MAX_ROUTES).collect())
+    let mut findings = Vec::new();
+    for rows in context.waiting_rows().await? {
+        let Some(finding) = deferred_finding(&context.configured, rows) else { continue };
+        // A row keeps the reason with which it was deferred, also after a pause has begun or ended.
+        let pauses = context.pauses().await?;
+        let is_paused = finding.topic.as_deref().is_some_and(|topic| pauses.topics.contains_key(topic));
+        if !is_paused && finding.codes().all(|code| code != codes::PAUSED) && findings.len() < MAX_ROUTES {
+            findings.push(finding);
+        }
+    }
+    Ok(findings)
+}
+
+pub(super) async fn pauses(context: &Context) -> Checked {
+    let note = |(topic, pause)| Finding::of(Severity::Note, "", pauses::problem(topic, pause));
+    Ok(context.pauses().await?.all().map(note).collect())
+}
+
+/// Reports a process that may send paused events. One that has just started needs a moment to confirm.
+pub(super) async fn unconfirmed_pause(context: &Context) -> Checked {
+    if context.pauses().await?.is_empty() {
+        return Ok(Vec::new());
+    }
+    let deadline = Instant::now() + CONFIRMATION_TIME;
+    loop {
+        let (_, names) = pausing::unconfirmed(context.sql().await?, &context.configured).await?;
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        if Instant::now() >= deadline {
+            return Ok(vec![Finding::of(Severity::Error, "", pausing::unconfirmed_problem(&names))]);
+        }
+        sleep(CONFIRMATION_TIME / 20).await;
+    }
 }
 
 fn deferred_finding(settings: &Settings, waiting: &WaitingRows) -> Option<Finding> {

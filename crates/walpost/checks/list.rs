@@ -3,8 +3,8 @@
 use walpost_core::codes::{self, Code};
 
 use self::Milestone::{FirstEvent, FirstSetUp};
-use self::Omission::{CopiesSlot, GrowsWithOutboxes, ReadsRows, RelaySeesIt};
-use self::Rule::{NotInRelay, NotesOf, OnlyBefore, RepeatsOn, WarnsFor, WarnsOf};
+use self::Omission::{CopiesSlot, ReadsRows, RelaySeesIt};
+use self::Rule::{NeedsFile, NotInRelay, NotesOf, OnlyBefore, RepeatsOn, WarnsFor, WarnsOf};
 use super::User::{AfterSetUp, BeforeSetUp, Check, Drain, Relay, Start, Status, Takeover, Wait};
 use super::{
     Kind, Scope, User, delayed, dlq, failover, gaps, neighbours, poll, records, rows, servers, setup, slot, wal,
@@ -25,6 +25,8 @@ pub(crate) enum Rule {
     RepeatsOn(Sign),
     /// `status` runs it, and the relay does not, so the status page and the log may lack its findings.
     NotInRelay(Omission),
+    /// It compares or uses keys that the relay does not store, so a command with only `--url` leaves it out.
+    NeedsFile,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +59,6 @@ impl Sign {
 pub(crate) enum Omission {
     ReadsRows,
     CopiesSlot,
-    GrowsWithOutboxes,
     /// The relay meets the problem in its own work, and then stops or reports it.
     RelaySeesIt,
 }
@@ -97,7 +98,7 @@ list! {
     wal::row_filters: Wal, Setup, [Status], NotInRelay(RelaySeesIt);
     // PostgreSQL's default is a valid choice.
     wal::preflight_advice: Wal, Advice, [Check, Start], NotesOf(codes::WAL_RETENTION_UNLIMITED, &[Start]);
-    wal::schemas: Wal, Setup, [Check, Status, Takeover], NotInRelay(GrowsWithOutboxes);
+    wal::schemas: Wal, Setup, [Check, Status, Takeover, Relay], RepeatsOn(Sign::WaitingRows);
     wal::standbys: Wal, Advice, [Check, Status, Start];
     failover::automatic_fill: Wal, Role, [Check, Status, Relay];
     failover::standby_slots: Wal, Health, [Check, Status, Relay];
@@ -106,12 +107,14 @@ list! {
     wal::unfillable_tables: Wal, Setup, [Check, Status, Start];
     wal::backfills: Wal, Role, [Check, Status, Takeover], NotInRelay(ReadsRows);
     wal::planned_backfills: Wal, Setup, [BeforeSetUp];
-    wal::undecided_rows: Wal, Setup, [Check, Status, Wait], NotInRelay(RelaySeesIt);
+    wal::undecided_rows: Wal, Setup, [Check, Status, Wait], NotInRelay(RelaySeesIt), NeedsFile;
     wal::retention: Wal, Role, [Check, Status], NotInRelay(RelaySeesIt);
     wal::partitions: Wal, Role, [Check, Status, Relay];
-    dlq::orphans: Wal, Setup, [Check, Status], NotInRelay(ReadsRows);
+    dlq::orphans: Wal, Setup, [Check, Status], NotInRelay(ReadsRows), NeedsFile;
     dlq::health: Wal, Health, [Check, Status, Relay], RepeatsOn(Sign::WaitingRows);
     delayed::deferred_rows: Wal, Health, [Check, Status, Relay], RepeatsOn(Sign::WaitingRows);
+    delayed::pauses: Database, Advice, [Check];
+    delayed::unconfirmed_pause: Database, Health, [Check, Status], NotInRelay(RelaySeesIt);
     gaps::skipped_rows: Wal, Health, [Check, Status, Wait, Relay], RepeatsOn(Sign::Gaps);
     poll::setup: Poll, Setup, [Check, Status, AfterSetUp, Relay];
     poll::misconfigured_statuses: Poll, Setup, [BeforeSetUp];
@@ -121,13 +124,14 @@ list! {
     poll::triggers: Poll, Setup, [Check, Status, AfterSetUp, Relay], WarnsFor(&[AfterSetUp]);
     // Instances with other settings stop only a start.
     poll::instances: Poll, Setup, [Check, Status, AfterSetUp, Start],
-        WarnsOf(codes::POLL_SETTINGS_DIFFER, &[AfterSetUp]);
+        WarnsOf(codes::POLL_SETTINGS_DIFFER, &[AfterSetUp]), NeedsFile;
     poll::unused_slot: Poll, Setup, [Check, Status, AfterSetUp, Start];
     // A test suite that empties the table between its cases must keep passing.
     poll::deleted_rows: Poll, Health, [Check, Status, Wait, Relay], WarnsFor(&[Wait]);
     poll::dead_rows: Poll, Health, [Check, Status, AfterSetUp, Relay];
     poll::retrying_rows: Poll, Health, [Check, Status, Relay], RepeatsOn(Sign::WaitingRows);
     poll::progress: Poll, Health, [Check, Status], NotInRelay(ReadsRows);
+    records::other_relays: Database, Setup, [BeforeSetUp];
     records::tables: Database, Role, [Check, Status, Relay];
     records::discarded_events: Database, Health, [Check, Status, Relay];
     records::support_tables: Database, Role, [AfterSetUp];
@@ -141,12 +145,12 @@ list! {
     setup::closed_schema: Wal, Role, [Check, Status, Start];
     setup::marker_indexes: Database, Setup, [Check, Status, Relay, BeforeSetUp, AfterSetUp],
         WarnsFor(&[Relay, AfterSetUp]), OnlyBefore(FirstEvent);
-    records::changes: Database, Setup, [Check, Status], NotInRelay(RelaySeesIt);
+    records::changes: Database, Setup, [Check, Status], NotInRelay(RelaySeesIt), NeedsFile;
     // Only a start is refused, because the steps of a switch begin with `init`.
     records::changes: Database, Setup, [AfterSetUp], WarnsFor(&[AfterSetUp]);
-    records::active_instance: Wal, Setup, [Check, Status, Wait], NotInRelay(RelaySeesIt);
-    neighbours::different_standbys: Wal, Setup, [Check, Status, Relay];
-    rows::trial: Database, Setup, [Check, Status], NotInRelay(ReadsRows);
+    records::active_instance: Wal, Setup, [Check, Status, Wait], NotInRelay(RelaySeesIt), NeedsFile;
+    neighbours::different_standbys: Wal, Setup, [Check, Status, Relay], NeedsFile;
+    rows::trial: Database, Setup, [Check, Status], NotInRelay(ReadsRows), NeedsFile;
     rows::redactions: Database, Setup, [Check, Status, Drain, Relay];
     rows::filters: Wal, Setup, [Check, Status, Drain, Relay];
     rows::deletes: Wal, Advice, [Check];
@@ -180,6 +184,7 @@ mod tests {
             "servers::certificate",
             "wal::preflight_advice",
             "failover::forecast",
+            "delayed::pauses",
             "rows::deletes",
             "rows::asynchronous_writers",
             "rows::costs",

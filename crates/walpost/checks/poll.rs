@@ -156,10 +156,14 @@ pub(super) async fn progress(context: &Context) -> Checked {
         let events = Events::of_table(summary.dead, summary.retrying, summary.parked_rows);
         findings.push(events.blocked_keys(subject(polled)));
     }
-    let guard = Assessment::of_rows(polled.settings.guard(), summary.pending + summary.parked + failed);
+    let guard = Assessment::of_rows(
+        polled.settings.guard(),
+        summary.pending + summary.parked + summary.parked_rows.paused + failed,
+    );
     findings.extend(guard.and_then(|guard| guard.error()));
     let patience = settings.idle_interval + BATCH_TIME + round_time(settings.rate_limit);
     if !summary.instances.is_empty()
+        && context.pauses().await?.relay.is_none()
         && let Some(StuckRow { id, locker }) = stuck_row(context.sql().await?, &table, patience).await?
     {
         let message = format!("row {id} is due, but has not moved for {} s", patience.as_secs());

@@ -100,12 +100,16 @@ pub(super) async fn preflight_advice(context: &Context) -> Checked {
 
 /// Reports the columns that a router cannot use. The preflight has a better remedy for a missing one.
 pub(super) async fn schemas(context: &Context) -> Checked {
+    // The relay has compared them at its start, and this grows with the outboxes. So it waits until an event fails.
+    if context.user == User::Start && !context.has_failed_events {
+        return Ok(Vec::new());
+    }
     let inspection = context.inspection().await?;
     let mut findings = Vec::new();
     for (outbox, inspected) in context.expanded().await?.outboxes().iter().zip(&inspection.tables) {
         let Some(table) = &inspected.found else { continue };
         let has = |required: &&str| table.columns.iter().any(|column| column.name == **required);
-        if context.user == User::Takeover || outbox.router.required_columns().iter().all(has) {
+        if matches!(context.user, User::Takeover | User::Start) || outbox.router.required_columns().iter().all(has) {
             findings.extend(schema_check::mismatches(outbox, table, &inspection.publications));
         }
     }

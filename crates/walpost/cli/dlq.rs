@@ -10,8 +10,8 @@ use clap::{Arg, Args, Subcommand, ValueEnum};
 use walpost_core::dlq::admin::{CauseKind, Filter, Mark, State, TimeBound};
 use walpost_core::table::TableName;
 
-use super::ConfigFile;
 use super::events::Note;
+use super::target::RelayChoice;
 use crate::{commands, config};
 
 /// The default of `dlq list --limit`.
@@ -70,7 +70,7 @@ pub(super) enum Command {
     /// running relay. Exits with 12 if any remain. In poll mode, it deletes the key's failed, retrying and parked rows.
     /// Without --yes, the command only shows a preview. See `walpost man --read personal-data`.
     #[command(after_long_help = "Example:\n  walpost dlq erase --key customer-1017 --yes")]
-    Erase(erase::Erase),
+    Erase(Box<erase::Erase>),
 }
 
 #[derive(Debug, Subcommand)]
@@ -109,7 +109,7 @@ pub(super) enum Dlq {
 #[derive(Debug, Args)]
 pub(super) struct List {
     #[command(flatten)]
-    config: ConfigFile,
+    target: RelayChoice,
     #[command(flatten)]
     filters: FilterArgs,
     /// Print one JSON object per line
@@ -120,7 +120,7 @@ pub(super) struct List {
 #[derive(Debug, Args)]
 pub(super) struct Show {
     #[command(flatten)]
-    config: ConfigFile,
+    target: RelayChoice,
     /// The ID from `walpost dlq list`
     #[arg(value_name = "ID", value_parser = parse_id)]
     id: i64,
@@ -147,7 +147,7 @@ pub(super) struct Replay {
 #[derive(Debug, Args)]
 pub(super) struct Marking {
     #[command(flatten)]
-    config: ConfigFile,
+    target: RelayChoice,
     #[command(flatten)]
     filters: FilterArgs,
     /// IDs of dead letters; the same as --id
@@ -220,20 +220,20 @@ impl Dlq {
     }
 
     /// Returns the configuration file and the action to perform.
-    pub(super) fn into_action(self) -> (ConfigFile, commands::Dlq) {
+    pub(super) fn into_action(self) -> (RelayChoice, commands::Dlq) {
         match self {
-            Self::List(List { config, filters, json }) => {
+            Self::List(List { target, filters, json }) => {
                 let mut filter = filters.filter(&State::OPEN);
                 filter.limit = filter.limit.or(Some(LIST_LIMIT));
-                (config, commands::Dlq::List { filter, is_json: json })
+                (target, commands::Dlq::List { filter, is_json: json })
             }
-            Self::Show(Show { config, id, json, payload, fetch }) => {
+            Self::Show(Show { target, id, json, payload, fetch }) => {
                 let form = match (json, payload) {
                     (_, true) => commands::DlqFormat::Payload,
                     (true, false) => commands::DlqFormat::Json,
                     (false, false) => commands::DlqFormat::Text,
                 };
-                (config, commands::Dlq::Show { id, form, fetches: fetch })
+                (target, commands::Dlq::Show { id, form, fetches: fetch })
             }
             Self::Replay(Replay { marking, changed: false }) => {
                 marking.into_action(Mark::Replay, true, &[State::Waiting])
@@ -256,13 +256,13 @@ impl Dlq {
 }
 
 impl Marking {
-    fn into_action(self, mark: Mark, with_those_behind: bool, states: &[State]) -> (ConfigFile, commands::Dlq) {
-        let Self { config, mut filters, ids, all, yes, .. } = self;
+    fn into_action(self, mark: Mark, with_those_behind: bool, states: &[State]) -> (RelayChoice, commands::Dlq) {
+        let Self { target, mut filters, ids, all, yes, .. } = self;
         filters.id.extend(ids);
         let is_limited = all || filters.has_filter();
         let filter = filters.filter(states);
         let marking = commands::Marking { filter, with_those_behind, mark, is_limited, is_meant: yes };
-        (config, commands::Dlq::Mark(marking))
+        (target, commands::Dlq::Mark(marking))
     }
 }
 

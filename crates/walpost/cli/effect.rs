@@ -37,7 +37,9 @@ fn effect_of(command: &Command) -> Effect {
             dlq::Dlq::List(_) | dlq::Dlq::Show(_) => Effect::None,
             _ => Effect::Adds,
         },
-        Command::Init(_) | Command::Replay(_) | Command::Reconcile(_) => Effect::Adds,
+        Command::Init(_) | Command::Replay(_) | Command::Reconcile(_) | Command::Pause(_) | Command::Resume(_) => {
+            Effect::Adds
+        }
         _ => Effect::None,
     }
 }

@@ -1,5 +1,6 @@
 //! The arguments of `tail`, `replay`, `explain` and `history`.
 
+use super::target::RelayChoice;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
@@ -162,7 +163,7 @@ impl Replay {
 #[derive(Debug, Args)]
 pub(super) struct History {
     #[command(flatten)]
-    config: ConfigFile,
+    target: RelayChoice,
     /// List the operations from this time on: an age such as 7d, a date or an RFC 3339 time
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Timestamp>,
@@ -175,8 +176,8 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn into_options(self) -> (ConfigFile, commands::History) {
-        (self.config, commands::History { since: self.since, limit: self.limit, is_json: self.json })
+    pub(super) fn into_options(self) -> (RelayChoice, commands::History) {
+        (self.target, commands::History { since: self.since, limit: self.limit, is_json: self.json })
     }
 }
 
@@ -184,7 +185,7 @@ impl History {
 #[command(group = ArgGroup::new("sought").args(["id", "key"]).required(true).multiple(true))]
 pub(super) struct Explain {
     #[command(flatten)]
-    config: ConfigFile,
+    target: RelayChoice,
     /// Explain the event with this value in the ID column; repeat it for several
     #[arg(long, allow_hyphen_values = true, value_parser = not_empty)]
     id: Vec<String>,
@@ -200,8 +201,8 @@ pub(super) struct Explain {
 }
 
 impl Explain {
-    pub(super) fn into_options(self) -> (ConfigFile, commands::Explain) {
-        (self.config, commands::Explain { ids: self.id, keys: self.key, is_json: self.json, has_all: self.all })
+    pub(super) fn into_options(self) -> (RelayChoice, commands::Explain) {
+        (self.target, commands::Explain { ids: self.id, keys: self.key, is_json: self.json, has_all: self.all })
     }
 }
 

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::time::Duration;
+use walpost_core::problem::lasting;
 
 use walpost_core::problem::finding::Finding;
 use walpost_core::severity::Severity;
@@ -56,7 +57,7 @@ pub(super) fn inspecting<F: Future<Output = Outcome>>(
 }
 
 /// Runs a command, and prints each lock or transaction that it waits for.
-async fn reporting_waits<F: Future<Output = Outcome>>(
+pub(super) async fn reporting_waits<F: Future<Output = Outcome>>(
     settings: Settings,
     command: impl FnOnce(Settings) -> F,
 ) -> Outcome {
@@ -75,7 +76,8 @@ where
     F: Future<Output = Outcome>,
 {
     let Some(Loaded { settings, warnings }) = load(purpose, &config.path) else { return Exit::Configuration };
-    for warning in warnings {
+    // Only `check` reviews the file. But a variable without effect can make any command act on another database.
+    for warning in warnings.iter().filter(|warning| purpose == Purpose::Relay || warning.is_about_ignored_variable()) {
         output::error_line(format!("warning: {}: {warning}", label(&config.path)));
     }
     finish(command(settings))
@@ -108,6 +110,7 @@ where
         return Exit::Configuration;
     }
     log::start(settings.log());
+    lasting::accept(settings.accepted_warnings());
     // A person at a terminal sees errors laid out as in other commands. Log collectors get one line per event.
     let is_interactive = settings.log().is_brief(io::stderr().is_terminal());
     findings::keep_conditions(warnings.iter().map(|warning| log_warning(&config.path, warning)).collect());

@@ -20,8 +20,9 @@ mod poll;
 mod state;
 mod status;
 mod topic;
-mod url;
+pub(super) mod url;
 
+use crate::operations::relays;
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
@@ -143,6 +144,9 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     };
     output::bytes(draft.text().as_bytes());
     print_notes(&facts, library, &outbox, &request);
+    if let Some(note) = relays::publishers_of(&sql, std::slice::from_ref(&facts.name), None).await? {
+        output::note(note);
+    }
     if !draft.is_incomplete {
         try_rows(&sql, &tried).await;
     }

@@ -16,6 +16,10 @@ mod show;
 mod table;
 mod too_late;
 
+use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::operations::error::SetupError;
+use crate::operations::{pausing, relays};
+use crate::report::pauses;
 use std::io::IsTerminal as _;
 
 pub(super) use json::line as json_line;
@@ -112,14 +116,21 @@ pub(crate) async fn dlq(settings: Settings, mut action: Dlq, note: Option<String
     match &action {
         Dlq::List { filter, .. } => reject_empty_time_range(filter)?,
         Dlq::Mark(marking) => validate_marking(marking).and_then(|()| reject_empty_time_range(&marking.filter))?,
+        Dlq::Show { form, fetches, .. }
+            if settings.description().is_some() && (*fetches || *form == DlqFormat::Payload) =>
+        {
+            return Err(relays::file_needed("showing a payload", "only the file has the redaction rules"));
+        }
         Dlq::Show { .. } => {}
     }
+    relays::require_readable_dlq(&settings)?;
     if let Some(polled) = Polled::of(&settings) {
         poll::dlq(polled, action, only_failed, &audit).await?;
         return Ok(Exit::Success);
     }
     let mut admin = AnyDlqAdmin::open(&settings).await?;
     print_warnings(&admin);
+    review_relay(&admin, &settings, &action).await?;
     if let Dlq::Mark(Marking { filter, .. }) = &action {
         reject_missing_ids(&admin, &filter.ids).await?;
     }
@@ -134,6 +145,33 @@ pub(crate) async fn dlq(settings: Settings, mut action: Dlq, note: Option<String
         }
         Dlq::Mark(marking) => mark(&mut admin, marking, &settings, &audit).await,
     }
+}
+
+/// Fails if the file's relay does not exist, or if a replay would fail because its topic is paused.
+async fn review_relay(admin: &AnyDlqAdmin, settings: &Settings, action: &Dlq) -> Result<(), SetupError> {
+    let is_unused = admin.list(&Filter { limit: Some(1), ..Filter::default() }, -1).await?.is_empty();
+    let marking = if let Dlq::Mark(marking) = action { Some(marking) } else { None };
+    if !is_unused && marking.is_none() {
+        return Ok(());
+    }
+    // A DLQ in Kafka must stay usable while the database is down.
+    let Ok(sql) = settings.connect(STATEMENT_TIMEOUT).await else { return Ok(()) };
+    if is_unused && admin.unreadable().is_empty() {
+        relays::require_set_up(&sql, settings).await?;
+    }
+    let Some(Marking { filter, mark, .. }) = marking else { return Ok(()) };
+    for (topic, pause) in pausing::load(&sql, settings).await?.all() {
+        let Some(topic) = topic else {
+            output::note(pauses::problem(None, pause));
+            continue;
+        };
+        let of_topic = Filter { topic: Some(topic.to_owned()), ..filter.clone() };
+        let may_select = filter.topic.as_deref().is_none_or(|selected| selected == topic);
+        if !matches!(mark, Mark::Drop | Mark::Nothing) && may_select && admin.count(&of_topic).await? > 0 {
+            return Err(pausing::refusal(Some(topic), pause).into());
+        }
+    }
+    Ok(())
 }
 
 fn print_warnings(admin: &AnyDlqAdmin) {

@@ -7,6 +7,7 @@ mod queue;
 mod resends;
 mod search;
 
+use crate::operations::{pausing, relays};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -115,6 +116,7 @@ struct Explainer<'a> {
 
 /// Prints a line for each row, oldest first.
 pub(crate) async fn explain(settings: Settings, options: Explain) -> Outcome {
+    relays::require_readable_dlq(&settings)?;
     let work = async {
         run(&settings, &patterns::expand(settings.clone()).await?, &options).await?;
         Ok(Exit::Success)
@@ -177,6 +179,8 @@ async fn check_dlq(sql: &sql::Session, settings: &Settings) -> Result<(), Comman
 async fn run(configured: &Settings, settings: &Settings, options: &Explain) -> Result<(), SetupError> {
     let sql = &settings.connect(sql::BULK_TIMEOUT).await?;
     sql.keep_facts();
+    relays::require_set_up(sql, configured).await?;
+    pausing::print_notes(sql, configured).await;
     let search = Search::run(sql, settings, options).await?;
     let narrowed = settings.reading_only(|table| search.as_ref().is_none_or(|found| found.candidates.contains(table)));
     let mut reader = RowReader::new(settings.connection(), sql.endpoint());

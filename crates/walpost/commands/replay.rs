@@ -13,6 +13,7 @@ mod send;
 #[cfg(feature = "kafka")]
 mod topics;
 
+use crate::operations::pausing;
 use collect::{Collector, Tally};
 use request::Progress;
 pub(crate) use request::{Replay, Request};
@@ -56,6 +57,11 @@ async fn run(configured: &Settings, options: &Replay) -> Result<(), SetupError> 
     let is_quiet = options.is_agreed && settings.prints_records();
     let print = |line: &str| if is_quiet { complain!("{line}") } else { report!("{line}") };
     let sql = settings.connect(sql::BULK_TIMEOUT).await?;
+    if options.is_agreed {
+        pausing::refuse_any(&sql, configured).await?;
+    } else {
+        pausing::print_notes(&sql, configured).await;
+    }
     let progress = Progress::load(&sql, settings, options).await?;
     let request = &progress.request;
     request.validate(settings)?;

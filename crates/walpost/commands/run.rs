@@ -1,8 +1,11 @@
 //! `walpost run`: publishes events until stopped.
 
+use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::operations::pausing;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::time::Duration;
+use walpost_postgres::own_records::pause::Pauses;
 
 use tokio::sync::watch::Sender;
 use tokio::task::{LocalSet, spawn_local};
@@ -44,6 +47,12 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn run(settings: Settings, until: Option<Lsn>) -> Outcome {
     if until.is_some() {
         require_wal(&settings, "--until")?;
+        // The relay retries a database that fails.
+        if let Ok(sql) = settings.connect(STATEMENT_TIMEOUT).await
+            && let Ok(Pauses { relay: Some(pause), .. }) = pausing::load(&sql, &settings).await
+        {
+            return Err(pausing::refusal(None, &pause));
+        }
     }
     let stalled = async |status: &SharedStatus| match until {
         Some(_) => Err(until_stalled(&settings, status).await),

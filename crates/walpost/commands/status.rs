@@ -12,7 +12,10 @@ mod problems;
 mod report;
 mod watch;
 
+use crate::operations::relays;
 use std::time::Duration;
+use walpost_core::problem::Problem;
+use walpost_postgres::own_records::pause::Pauses;
 
 use delivery::Delivery;
 use problems::Problems;
@@ -55,6 +58,7 @@ struct Status<'a> {
     problems: Problems,
     /// What the instance that holds the slot has stored about its problems.
     recorded: Vec<Finding>,
+    pauses: Pauses,
 }
 
 #[derive(Clone, Copy)]
@@ -70,9 +74,23 @@ enum Source<'a> {
 pub(crate) async fn status(settings: Settings, format: StatusFormat, detail: Detail) -> Outcome {
     let context = Context::new(&settings, User::Status);
     let (source, relay) = tokio::join!(read_source(&context), endpoint::query(&settings));
-    let mut status =
-        Status { source: None, relay, delivery: None, problems: Problems::default(), recorded: Vec::new() };
+    let mut status = Status {
+        source: None,
+        relay,
+        delivery: None,
+        problems: Problems::default(),
+        recorded: Vec::new(),
+        pauses: Pauses::default(),
+    };
+    if let Err(error) = relays::require_readable_dlq(&settings) {
+        let limited = Finding::error(codes::STATUS_LIMITED, "", "cannot see the dead letters", "");
+        status.problems.add(limited.because(error.problem()));
+    }
     match source {
+        // The checks would advise a setup, which creates a slot that nobody reads.
+        Ok(_) if let Some(problem) = other_relay_meant(&context).await => {
+            status.problems.add(Finding::of(Severity::Error, "", problem));
+        }
         Ok(source) => {
             status.source = source;
             status.add_checks(&context).await;
@@ -91,6 +109,13 @@ pub(crate) async fn status(settings: Settings, format: StatusFormat, detail: Det
         StatusFormat::Json => json::print(&settings, &status),
     }
     Ok(if status.problems.is_healthy() { Exit::Success } else { Exit::Unwell })
+}
+
+/// Returns the problem of a file whose relay was never set up, if the database has others.
+async fn other_relay_meant(context: &Context) -> Option<Problem> {
+    // The checks report a query that fails.
+    let (problem, has_others) = relays::missing(context.connected()?, &context.configured).await.ok()??;
+    has_others.then_some(problem)
 }
 
 async fn unreadable_source(context: &Context, error: PostgresError) -> Finding {
@@ -127,6 +152,8 @@ impl Status<'_> {
     async fn add_checks(&mut self, context: &Context) {
         let (report, recorded) = tokio::join!(checks::run(context, Server::Postgres), self.read_record(context));
         self.recorded = recorded;
+        // The checks report a database that cannot be read.
+        self.pauses = context.pauses().await.cloned().unwrap_or_default();
         for finding in report.findings {
             self.problems.add(finding);
         }
@@ -155,6 +182,7 @@ impl Status<'_> {
         let has_answered = matches!(self.relay, Readiness::Responded { .. }) && !is_standby;
         let delivery = match delivery::without_relay(context, source).await {
             Some(delivery) => delivery,
+            None if self.pauses.relay.is_some() => Delivery::paused(),
             None if has_answered => return self.add_stuck_event(context, source).await,
             None => delivery::judge(context, source, &self.problems, !self.recorded.is_empty()).await,
         };

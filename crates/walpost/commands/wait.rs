@@ -1,6 +1,9 @@
 //! `walpost wait`: returns once the events that were committed before it are settled.
 
+use crate::operations::relays;
+use std::collections::BTreeSet;
 use std::time::Duration;
+use walpost_core::time::Timestamp;
 
 use tokio::time::timeout;
 use walpost_core::codes;
@@ -22,23 +25,41 @@ use crate::telemetry::closed_route;
 /// How long a command that has timed out looks for a dead letter that explains it.
 const DEAD_LETTER_LIMIT: Duration = Duration::from_secs(2);
 
-pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
+/// The dead letters that do not make the command fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ignored {
+    None,
+    /// Those that are open when it starts.
+    Open,
+    /// Those of them that are from before this time.
+    Before(Timestamp),
+}
+
+pub(crate) async fn wait(settings: Settings, limit: Duration, ignored: Ignored) -> Outcome {
+    relays::require_readable_dlq(&settings)?;
     let mut waiter = Waiter {
         watch: Watch::new(&settings),
         settings,
         is_verified: false,
         is_connected: false,
         oldest: None,
+        ignored,
+        earlier: BTreeSet::new(),
         cause: "the database has not answered".into(),
     };
     let outcome = timeout(limit, waiter.until_settled()).await;
     let is_settled = outcome.is_ok();
-    let open = match outcome {
+    let mut open = match outcome {
         Ok(open) => open?,
         Err(_) => {
             timeout(DEAD_LETTER_LIMIT, waiter.watch.dead_letters()).await.ok().and_then(Result::ok).unwrap_or_default()
         }
     };
+    if open.count > 0 && ignored != Ignored::None {
+        let mut later = waiter.watch.undecided(None).await?;
+        later.retain(|id, _| !waiter.earlier.contains(id));
+        open = OpenDeadLetters::of(later);
+    }
     if let Some(failure) = open.problem() {
         let hint = Hint::new("replay or drop the dead letters; to see why they failed, run: ").walpost("dlq list");
         return Err(CommandError::new(Exit::Findings, failure.hint(hint)));
@@ -60,7 +81,12 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
         };
         return Err(CommandError::new(Exit::ForcedStop, failure));
     }
-    report!("no earlier event is waiting");
+    match waiter.earlier.len() as u64 {
+        0 => report!("no earlier event is waiting"),
+        count => {
+            report!("no earlier event is waiting, apart from {} from before", output::counted(count, "dead letter"));
+        }
+    }
     Ok(Exit::Success)
 }
 
@@ -72,6 +98,9 @@ struct Waiter {
     /// Why the command is still waiting.
     cause: Reason,
     oldest: Option<Unsettled>,
+    ignored: Ignored,
+    /// The IDs of the dead letters that are ignored.
+    earlier: BTreeSet<i64>,
 }
 
 impl Waiter {
@@ -92,12 +121,18 @@ impl Waiter {
         let is_first = !self.is_verified;
         if is_first {
             self.verify().await?;
+            self.earlier = match self.ignored {
+                Ignored::None => BTreeSet::new(),
+                Ignored::Open => self.watch.undecided(None).await?.into_keys().collect(),
+                Ignored::Before(time) => self.watch.undecided(Some(time)).await?.into_keys().collect(),
+            };
             self.is_verified = true;
         }
         let (look, open) = self.watch.look_with_marks(None).await?;
         let is_connected = self.watch.is_connected().await?;
         self.is_connected = is_connected;
         if let Some(oldest) = look.oldest {
+            self.watch.refuse_pause(&oldest).await?;
             let relay = if is_connected { "a relay is connected" } else { no_relay(&self.settings) };
             self.cause = match &oldest {
                 Unsettled::Deferred(_) => format!("{relay}, and events are deferred").into(),
@@ -125,7 +160,7 @@ impl Waiter {
                 Some(Problem { code: closed.code, ..explained.problem })
             }
             Unsettled::Row(_) => {
-                let reason = self.watch.retry_reason().await.ok()??;
+                let reason = closed_route::with_command(&self.settings, self.watch.retry_reason().await.ok()??);
                 let finding = Finding::error(codes::POLL_ROWS_RETRYING, "", "the relay retries rows", "");
                 Some(closed_route::explain(finding, &reason, "the events then go out by themselves").problem)
             }

@@ -44,6 +44,11 @@ pub(crate) struct KeyFinding {
 }
 
 impl KeyFinding {
+    /// Returns whether it says that walpost ignores an environment variable.
+    pub(crate) fn is_about_ignored_variable(&self) -> bool {
+        self.problem.code == codes::DATABASE_URL_IGNORED || (self.place.is_none() && self.key.starts_with("WALPOST_"))
+    }
+
     /// Returns whether it is about a variable or a file that this machine lacks.
     pub(crate) fn is_missing_secret(&self) -> bool {
         [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE].contains(&self.problem.code)

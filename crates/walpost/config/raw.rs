@@ -124,6 +124,10 @@ section! {
         /// slot name. Set it when relays with the same slot name share a checkpoint store.
         /// After a rename, all earlier rows are unproven, so prune first.
         name: Option<Text> = None, "\"orders\"" | "\"invoices\"";
+        /// The codes of the warnings and notes that your team has accepted, which walpost then no longer prints or
+        /// logs. It applies only to advice: warnings about this file, and about weak settings of a server. It never
+        /// hides an error, a loss or a leak.
+        accepted_warnings: Option<Names> = None, "[\"topic_min_insync_one\"]" | "[\"wal_retention_unlimited\"]";
     }
 }
 
@@ -336,9 +340,9 @@ section! {
         exclude_types: Option<Names> = None, "[\"OrderPlaced\", \"OrderPaid\"]" | "\"OrderPlaced\"";
         /// Whether the records have a key. With `false`, the table needs no key column, and events have no order.
         has_key: bool = true, "false" | "true";
-        /// States that no two events of a table ever get the same ID, as with UUIDs. The deduplication ID then survives a
-        /// fill, a resumed backfill and a change of mode. A destination discards an event that repeats an ID, so do not
-        /// set it if a sequence fills the column. Kafka has no deduplication IDs.
+        /// States that no two events of a table ever get the same ID, as with UUIDs. The deduplication ID then survives
+        /// a fill, a resumed backfill and a change of mode. A destination discards an event that repeats an ID, so do
+        /// not set it if a sequence fills the column. Kafka has no deduplication IDs.
         id_is_unique: bool = false, "true" | "false";
         /// Whether the events of a key keep their order, and are parked together, even if they go to different topics.
         /// Defaults to `true` if the sink is not Kafka and `route_column` is `type_column`. Kafka has no order across

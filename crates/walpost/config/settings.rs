@@ -16,9 +16,12 @@ mod router_checks;
 mod session;
 
 pub(super) use self::adapters::undecided;
+use super::description::{Description, StoredKeys};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+use walpost_core::codes::Code;
+use walpost_core::dlq::OnBadRow;
 
 pub(crate) use adapters::KafkaSettings;
 pub(super) use conversion::from_file;
@@ -62,9 +65,48 @@ pub(crate) struct Settings {
     stop_timeout: Duration,
     http: Http,
     log: Log,
+    accepted_warnings: Vec<Code>,
+    stored_keys: StoredKeys,
+    /// Set if the settings come from the database, and not from a file.
+    description: Option<Description>,
 }
 
 impl Settings {
+    pub(super) fn stored_keys(&self) -> &StoredKeys {
+        &self.stored_keys
+    }
+
+    pub(super) fn set_stored_keys(&mut self, keys: StoredKeys) {
+        self.stored_keys = keys;
+    }
+
+    /// Completes the settings that were parsed from a description.
+    pub(super) fn described_by(mut self, description: Description) -> Self {
+        self.dead_letter.defers = description.defers;
+        if description.has_dlq_topic {
+            // No check must look for the dead letters in a table.
+            self.dead_letter.policy.on_bad_row = OnBadRow::Stop;
+        }
+        if !description.has_checkpoint_table {
+            self.checkpoint.store = Store::Slot;
+        }
+        Self { description: Some(description), ..self }
+    }
+
+    /// Returns what the relay has stored about itself, if the command has no file.
+    pub(crate) fn description(&self) -> Option<&Description> {
+        self.description.as_ref()
+    }
+
+    pub(crate) fn accepted_warnings(&self) -> &[Code] {
+        &self.accepted_warnings
+    }
+
+    /// Returns whether the team has accepted the advice with this code.
+    pub(crate) fn accepts(&self, code: Code) -> bool {
+        self.accepted_warnings.contains(&code)
+    }
+
     /// Returns the relay's name, under which its checkpoint is stored.
     #[must_use]
     pub(crate) fn name(&self) -> &str {

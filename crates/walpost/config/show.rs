@@ -4,6 +4,7 @@ pub(super) mod secrets;
 
 use std::fmt::Write as _;
 use std::path::Path;
+use walpost_postgres::client::connection::TlsMode;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -75,6 +76,12 @@ impl Writer<'_> {
             let hider = Hider { is_literal: variable.is_some(), has_webhook: self.has_webhook };
             let shown = value_text(path, name.get_ref(), value.get_ref(), &hider);
             let origin = variable.map_or_else(|| "file".to_owned(), |name| format!("variable {name}"));
+            if (path, name.get_ref().as_ref()) == ("source", "sslmode")
+                && let Some(stricter) = self.stricter_sslmode(value.get_ref())
+            {
+                self.line("sslmode", &toml_string(stricter), &format!("the URL, which is stricter than the {origin}"));
+                continue;
+            }
             self.line(&toml_key(name.get_ref()), &shown, &origin);
         }
         for (name, default) in self.defaults(path) {
@@ -90,6 +97,18 @@ impl Writer<'_> {
                 self.table(&join(path, name), None, false);
             }
         }
+    }
+
+    /// Returns the TLS mode in effect, if that is stricter than the one that `source.sslmode` names.
+    fn stricter_sslmode(&self, configured: &DeValue<'_>) -> Option<&'static str> {
+        let (mode, weaker): (_, &[&str]) = match self.settings.connection().tls().mode {
+            TlsMode::Disable => return None,
+            TlsMode::Prefer => ("prefer", &["disable"]),
+            TlsMode::Require => ("require", &["disable", "allow", "prefer"]),
+            TlsMode::VerifyCa => ("verify-ca", &["disable", "allow", "prefer", "require"]),
+            TlsMode::VerifyFull => ("verify-full", &["disable", "allow", "prefer", "require", "verify-ca"]),
+        };
+        weaker.contains(&configured.as_str()?).then_some(mode)
     }
 
     fn nested(&mut self, path: &str, value: &Spanned<DeValue<'_>>) {

@@ -25,10 +25,12 @@ pub(crate) struct Events {
     pub(crate) pending: Option<u64>,
     /// Whether `pending` includes an estimate for the WAL that the relay has not read.
     pub(crate) is_estimate: bool,
+    /// Whether the relay has stopped reading, and cannot estimate what it has not read.
+    pub(crate) is_lower_bound: bool,
     /// The age of the oldest pending event.
     pub(crate) oldest: Option<Duration>,
     /// Whether the circuit breaker is not closed.
-    pub(crate) is_paused: bool,
+    pub(crate) is_retrying: bool,
     /// Whether the database shows that no relay publishes, or that none makes progress.
     pub(crate) is_stopped: bool,
     /// The entries of the DLQ. In poll mode, the dead rows and those that are parked behind them.
@@ -48,7 +50,8 @@ impl Events {
 
     /// Returns the counts of a polled table.
     pub(crate) fn of_table(dead: u64, retrying: u64, parked: ParkedRows) -> Self {
-        let dlq = DlqCounts { failed: dead, parked: parked.behind_dead, ..DlqCounts::default() };
+        let dlq =
+            DlqCounts { failed: dead, parked: parked.behind_dead, deferred: parked.paused, ..DlqCounts::default() };
         Self { dlq, retrying, behind_retries: parked.behind_retries, ..Self::default() }
     }
 
@@ -70,12 +73,12 @@ impl Events {
     /// Returns whether more events are due than the relay sends at once.
     pub(super) fn have_backlog(&self) -> bool {
         let is_behind = self.pending > Some(0) && !self.keeps_up();
-        !self.is_paused && !self.is_stopped && (is_behind || self.dlq.replaying > 0)
+        !self.is_retrying && !self.is_stopped && (is_behind || self.dlq.replaying > 0)
     }
 
     /// Returns whether the relay is known to publish the pending events without a delay.
     pub(super) fn keeps_up(&self) -> bool {
-        let is_moving = !self.is_stopped && !self.is_paused && self.oldest.is_some_and(|age| age < TRANSIT_TIME);
+        let is_moving = !self.is_stopped && !self.is_retrying && self.oldest.is_some_and(|age| age < TRANSIT_TIME);
         self.pending.is_some_and(|pending| pending == 0 || is_moving)
     }
 
@@ -116,7 +119,11 @@ impl Events {
             kinds => Vec::from_iter(kinds.iter().map(|(count, name)| format!("{count} {name}"))).join(", "),
         };
         let total = counted(kinds.iter().map(|(count, _)| count).sum(), "event");
-        let about = if self.is_estimate && pending > 0 { "about " } else { "" };
+        let about = match pending {
+            1.. if self.is_lower_bound => "at least ",
+            1.. if self.is_estimate => "about ",
+            _ => "",
+        };
         let mut text = format!("{about}{total} waiting ({names})");
         if let Some(age) = self.oldest.filter(|_| pending > 0 || self.retrying > 0) {
             text += &format!(", the oldest for {} s", age.as_secs());
@@ -153,8 +160,8 @@ impl Events {
         }
     }
 
-    pub(crate) fn delay_remark(&self) -> Option<&'static str> {
-        if self.is_paused {
+    pub(super) fn delay_remark(&self) -> Option<&'static str> {
+        if self.is_retrying {
             return Some("the relay is retrying");
         }
         ((self.pending > Some(0) || self.retrying > 0) && self.oldest > Some(MAX_LAG)).then_some("events are late")
@@ -209,8 +216,10 @@ mod tests {
     fn only_failed_events_and_those_behind_them_need_a_decision() {
         let dlq = DlqCounts { deferred: 3, replaying: 1, dropping: 1, ..DlqCounts::default() };
         assert!(Events { retrying: 1, behind_retries: 2, dlq, ..Events::default() }.failure_lines().is_empty());
-        let events =
-            Events { pending: Some(0), ..Events::of_table(1, 2, ParkedRows { behind_dead: 2, behind_retries: 4 }) };
+        let events = Events {
+            pending: Some(0),
+            ..Events::of_table(1, 2, ParkedRows { behind_dead: 2, behind_retries: 4, paused: 0 })
+        };
         let expected = "1 event is not published until you replay or drop it; 2 events are parked behind it";
         assert_eq!(events.failure_lines()[0], Line::new("failed", expected));
         assert_eq!(events.waiting(), Some(6));

@@ -124,7 +124,9 @@ fn without_repeats(problems: Vec<ProblemGroup<'_>>) -> Vec<ProblemGroup<'_>> {
     let mut kept = Vec::new();
     for (problem, gist) in problems.into_iter().zip(&gists) {
         let subjects = &subjects[gist.as_str()];
-        if subjects.len() < MIN_REPEATS {
+        // The same advice for each topic is noise, even for two.
+        let is_advice_on_topic = !problem.finding.is_error() && problem.finding.topic.is_some();
+        if subjects.len() < MIN_REPEATS && !is_advice_on_topic {
             kept.push(problem);
         } else if subjects[0] == problem.finding.subject {
             kept.push(ProblemGroup { others: subjects[1..].to_vec(), ..problem });
@@ -246,6 +248,16 @@ mod tests {
         let findings =
             [missing("a"), deferred("a"), deferred("ab")].map(|problem| Finding::of(Severity::Error, "", problem));
         assert_eq!(causes(&findings), [None, Some(codes::TOPIC_MISSING), None]);
+    }
+
+    #[test]
+    fn one_warning_names_all_topics_with_the_same_advice() {
+        let weak = |topic: &str| {
+            Finding::warning(codes::TOPIC_MIN_INSYNC_ONE, format!("topic {topic:?}"), "it is weak", "").of_topic(topic)
+        };
+        let findings = [weak("orders"), weak("billing")];
+        let groups = arrange(&findings, Severity::Warning, Detail::Short);
+        assert_eq!(Vec::from_iter(groups.iter().map(|group| group.others.clone())), [["topic \"billing\""]]);
     }
 
     #[test]

@@ -157,6 +157,7 @@ impl Checker {
             self.signs.insert(sign, (Seen::of(sign, &self.status), Instant::now()));
         }
         let mut context = Context::new(settings, User::Start);
+        context.has_failed_events = self.status.lock().dlq_entries.failed > 0;
         let has_run_all = LIST.iter().all(|check| !check.applies(&context) || self.results.contains_key(check.name));
         // The check of the automatic fill needs every table.
         if has_run_all && !settings.source().fills_lost_slot() {
@@ -215,7 +216,8 @@ impl Checker {
     /// Shows within seconds that a problem has begun or ended. The next round reports a failed query.
     async fn recheck(&mut self, sign: Sign, settings: &Settings) {
         let seen = Seen::of(sign, &self.status);
-        let context = Context::new(settings, User::Start);
+        let mut context = Context::new(settings, User::Start);
+        context.has_failed_events = self.status.lock().dlq_entries.failed > 0;
         for check in LIST.iter().filter(|check| check.repeats_on(sign) && check.applies(&context)) {
             if let Ok(findings) = check.findings(&context).await {
                 self.record(check, findings);

@@ -219,7 +219,14 @@ impl Drain {
     }
 
     async fn is_done(&mut self, own: Option<Lsn>) -> Result<bool, CommandError> {
-        match self.watch.look_with_marks(own).await {
+        let look = async {
+            let (look, open) = self.watch.look_with_marks(own).await?;
+            if let Some(oldest) = &look.oldest {
+                self.watch.refuse_pause(oldest).await?;
+            }
+            Ok((look, open))
+        };
+        match look.await {
             Ok((look, open)) => {
                 if look.has_advanced {
                     self.stall_timer.renew();

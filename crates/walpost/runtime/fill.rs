@@ -455,7 +455,13 @@ impl Filling<'_> {
         let start = workers.complete(start);
         let mut session = Session::new(self.session_settings(), outboxes, start, self.status.clock().now());
         let server_gone = async { drop(self.lock.lost().await) };
-        let context = Context { settings: &self.settings, status: self.status, stop: self.stop.clone(), server_gone };
+        let context = Context {
+            settings: &self.settings,
+            status: self.status,
+            stop: self.stop.clone(),
+            server_gone,
+            outdated: std::future::pending(),
+        };
         let (driven, _) = table_session::publish(&mut session, table_rows, &mut self.sink, workers, context).await;
         self.count += session.counters().events.saturating_sub(u64::try_from(driven.end.unsettled).unwrap_or(u64::MAX));
         if let Some(failure) = driven.sink_error {

@@ -13,13 +13,14 @@ mod topics;
 
 use std::pin::pin;
 use std::time::Duration;
+use walpost_postgres::own_records::pause::Pauses;
 
 use database::{Database, Response};
 use membership::Membership;
 use report::Reporter;
 use tokio::time::{sleep, sleep_until, timeout};
-use walpost_core::codes;
-use walpost_core::diagnostics::failure::Class;
+use walpost_core::codes::{self, Code};
+use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::poll::{Fatal, Poller, Request};
 use walpost_core::port::{Delivery, Sink as _};
 use walpost_core::problem::Problem;
@@ -49,6 +50,9 @@ use crate::telemetry::traces;
 /// How long a stopping relay waits to give up its leases. They expire anyway.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The reasons with which a row waits in the table while its destination fails.
+const OUTAGES: [Code; 2] = [codes::DESTINATION_FAILED, codes::DESTINATION_UNREACHABLE];
+
 /// Polls until a stop is requested or an error needs an operator. Calls `on_start` once the table is open.
 pub(crate) async fn run(
     polled: Polled<'_>,
@@ -77,6 +81,7 @@ pub(crate) async fn run(
         stop,
         stop_timeout: polled.settings.stop_timeout(),
         stop_by: None,
+        unapplied: None,
     };
     let outcome = driver.run(sink).await;
     let dead_letters = driver.reporter.recorder.status().lock().dlq.as_ref().map_or(0, |dlq| dlq.open);
@@ -115,7 +120,10 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
                 return Err(CommandError::refusal(&refusal).into());
             }
             origin::advance_sequences(&sql).await?;
-            Ok((table, membership))
+            let reasons = table.retry_reasons(&sql).await?;
+            let mut problems = reasons.iter().map(|reason| polled.retry_problem(reason));
+            let outage = problems.find(|problem| OUTAGES.contains(&problem.code));
+            Ok((table, membership, outage))
         };
         let status = recorder.status();
         let reason = match lock_wait::recording(polled.settings.connection(), status, Box::pin(attempt)).await {
@@ -125,7 +133,14 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             {
                 error.problem()
             }
-            result => return Ok(result?),
+            result => {
+                let (table, membership, outage) = result?;
+                // The outage that an earlier instance has met lasts until the destination accepts an event.
+                if let Some(problem) = outage {
+                    recorder.poll_failed(&Failure::new(Class::Sink, problem), None, recorder.status().clock().now());
+                }
+                return Ok((table, membership));
+            }
         };
         recorder.reconnecting("postgres", &reason);
         let wait = backoff.next_wait();
@@ -153,6 +168,8 @@ struct Driver {
     stop_timeout: Duration,
     /// When to give up on the remaining rows, once the poller is stopping.
     stop_by: Option<Moment>,
+    /// The pauses that were read last, until the poller has applied them.
+    unapplied: Option<Pauses>,
 }
 
 impl Driver {
@@ -246,6 +263,10 @@ impl Driver {
             self.reporter.requested(&request, now);
             self.database.send(request);
         }
+        if let Some(pauses) = self.unapplied.take_if(|_| self.poller.has_applied_pause()) {
+            self.database.confirm_pauses(pauses.revision);
+            self.reporter.recorder.status().show_pauses(&pauses);
+        }
         self.reporter.turn(&self.poller, now);
         if self.poller.is_stopping() {
             self.stop_by.get_or_insert(now.after(self.stop_timeout));
@@ -270,6 +291,10 @@ impl Driver {
         let now = self.clock.now();
         self.reporter.responded(&response, &self.database.held(), now);
         match response {
+            Response::Paused(pauses) => {
+                self.poller.set_pause(pauses.paused(), now);
+                self.unapplied = Some(pauses);
+            }
             Response::Leased(grant) => self.poller.leased(grant.ok()),
             Response::Read(read, _, server_time) => {
                 let rows = read.ok().map(|(rows, _)| rows);

@@ -19,6 +19,7 @@ mod horizon;
 mod login;
 mod maintenance;
 mod marker;
+mod pause;
 mod progress;
 mod protocol;
 mod publications;
@@ -289,8 +290,11 @@ impl Supervisor {
         };
         match connected {
             Ok(mut connection) => match connection.backfill.take() {
-                Some(pending) => long_reads::yielding(&source, self.backfill(connection, *pending)).await,
-                None => self.stream(connection, on_first_stream).await,
+                Some(pending) if connection.pauses.relay.is_none() => {
+                    long_reads::yielding(&source, self.backfill(connection, *pending)).await
+                }
+                // A paused session reads nothing, so it cannot pass a backfill.
+                _ => self.stream(connection, on_first_stream).await,
             },
             Err(AttemptEnd::Start(state)) if self.settings.source().fills_lost_slot() && may_fill(&state) => {
                 long_reads::yielding(&source, self.recover(state)).await

@@ -46,11 +46,13 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What surrounds a session. Its status is not the relay's, because its LSNs are synthetic.
-pub(crate) struct Context<'a, Gone> {
+pub(crate) struct Context<'a, Gone, Outdated> {
     pub(crate) settings: &'a Settings,
     pub(crate) status: &'a SharedStatus,
     pub(crate) stop: Stop,
     pub(crate) server_gone: Gone,
+    /// Completes when the session must stop, although the process goes on.
+    pub(crate) outdated: Outdated,
 }
 
 /// Returns the relay's session settings without the silence timeout.
@@ -69,9 +71,9 @@ pub(crate) async fn publish(
     (rows, exhausted): (Rows, oneshot::Receiver<Lsn>),
     sink: &mut impl TransactionalSink,
     workers: Workers,
-    context: Context<'_, impl Future<Output = ()>>,
+    context: Context<'_, impl Future<Output = ()>, impl Future<Output = ()>>,
 ) -> (Driven<PostgresError>, bool) {
-    let Context { settings, status, mut stop, server_gone } = context;
+    let Context { settings, status, mut stop, server_gone, outdated } = context;
     let is_complete = Cell::new(false);
     // A failed read of the table releases neither the slot nor the lock of a fill.
     let sink_limits = SinkLimits { room: || Window::UNLIMITED, stop: Some(stop.clone()), may_drain: |_| true };
@@ -79,6 +81,7 @@ pub(crate) async fn publish(
         tokio::select! {
             () = all_settled(exhausted, status) => is_complete.set(true),
             () = stop.asked() => {}
+            () = outdated => {}
         }
     };
     let mut recorder = Recorder::new(status.clone());

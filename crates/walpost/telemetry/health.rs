@@ -54,7 +54,7 @@ pub(crate) struct Health {
     pub dead: Option<Finding>,
     /// Why the relay is not ready. Empty if it is ready.
     pub unready: Vec<Finding>,
-    /// The name of the phase, or `holding` if the relay is streaming but rows are held.
+    /// The name of the phase. A streaming relay can also be `holding` its rows, or `paused`.
     pub state: &'static str,
 }
 
@@ -92,6 +92,16 @@ pub(crate) fn evaluate(snapshot: &Snapshot, now: Moment, limits: Limits) -> Heal
         if is_held_by_route(stream) {
             unready.retain(|reason| reason.code != codes::SINK_STALLED);
         }
+    }
+    if snapshot.is_changing_pause {
+        let is_brief = now.since(snapshot.down_since) < limits.stalled_after;
+        unready.retain(|reason| reason.code != codes::STOPPING && !(is_brief && reason.code == codes::RECONNECTING));
+        if unready.is_empty() {
+            state = Phase::Streaming.word();
+        }
+    }
+    if snapshot.pauses.relay.is_some() && state == Phase::Streaming.word() {
+        state = "paused";
     }
     Health { dead, unready, state }
 }
@@ -183,7 +193,9 @@ fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limi
     }
     // An outage is detected some seconds after the last acknowledgement, but it explains a stall from the start.
     let is_delivery_stalled = !reasons.is_empty();
+    // The destination's maintenance is a usual reason for a pause.
     if let Some((cause, since)) = &snapshot.sink_outage
+        && snapshot.pauses.relay.is_none()
         && (is_delivery_stalled || stalled(*since).is_some())
     {
         let message = format!("the sink has been unavailable for {} s", now.since(*since).as_secs());

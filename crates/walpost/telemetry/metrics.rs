@@ -5,7 +5,9 @@
 mod catalogue;
 pub(super) mod latency;
 
+use super::status::StreamSnapshot;
 use std::sync::Arc;
+use walpost_postgres::own_records::pause::Pauses;
 
 pub(crate) use catalogue::METRICS;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric as Sample, MetricFamily, MetricType};
@@ -122,7 +124,16 @@ impl<'a> Facts<'a> {
             Some(poll) => poll.oldest_pending?,
             None => self.snapshot.last.as_ref().and_then(|view| view.oldest_unsettled),
         };
-        Some(self.behind_seconds()?.max(age(seen)))
+        Some(self.behind_seconds()?.max(age(seen)).max(age(self.oldest_deferred())))
+    }
+
+    /// Returns when the oldest deferred event was deferred, unless it may be a failed one, or wait for an operator's
+    /// pause.
+    fn oldest_deferred(&self) -> Option<Timestamp> {
+        let counts = self.snapshot.dlq_entries.counts();
+        let has_only_deferred = counts.deferred > 0 && counts.failed + counts.parked == 0;
+        let is_late = has_only_deferred && self.snapshot.pauses.is_empty();
+        self.snapshot.oldest_dead_letter.filter(|_| is_late)
     }
 
     /// Returns the number of events that are not settled. In WAL mode, those that were not received are estimated.
@@ -140,10 +151,18 @@ impl<'a> Facts<'a> {
         let pending = self.pending_events().filter(|_| self.snapshot.link.is_some()).map(Events::count);
         let Some(poll) = self.snapshot.poll else {
             let dlq = self.snapshot.dlq.as_ref().map(|_| self.snapshot.dlq_entries.counts()).unwrap_or_default();
-            return Events { pending, dlq, is_estimate: true, ..Events::default() };
+            // The WAL position does not show how much of a large transaction is left.
+            let is_lower_bound = self.snapshot.link.as_ref().is_some_and(|StreamSnapshot { view, .. }| {
+                !view.wants_frames && pending < Some(2 * view.pending.records as u64)
+            });
+            return Events { pending, dlq, is_lower_bound, is_estimate: true, ..Events::default() };
         };
         let counts = Events::of_table(poll.dead_rows, poll.retrying_rows.unwrap_or(0), poll.parked_rows);
         Events { pending: pending.map(|_| self.snapshot.new_rows), ..counts }
+    }
+
+    pub(crate) fn pauses(&self) -> &Pauses {
+        &self.snapshot.pauses
     }
 
     pub(crate) fn circuit_breaker(&self) -> &'static str {

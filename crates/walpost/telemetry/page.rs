@@ -65,7 +65,7 @@ pub(super) struct Inputs<'a> {
 
 pub(super) fn gauges(facts: &Facts<'_>) -> Gauges {
     Gauges {
-        lag_seconds: facts.behind_seconds(),
+        lag_seconds: facts.oldest_pending_seconds().or(facts.behind_seconds()),
         retained_wal_bytes: facts.usage().and_then(Usage::retained),
         pending_events: facts.pending_events(),
     }
@@ -85,7 +85,10 @@ pub(super) fn report(inputs: &Inputs<'_>) -> Report {
     if level == Level::Info && words.state.is_none() {
         level = Level::Ok;
     }
-    if words.events.need_decision() || words.events.retrying > 0 || words.events.delay_remark().is_some() {
+    if !words.pauses.is_empty() {
+        level = level.max(Level::Info);
+    }
+    if words.events.need_decision() || words.events.retrying > 0 || words.delay_remark().is_some() {
         level = level.max(Level::Warning);
     }
     Report {
@@ -129,6 +132,8 @@ fn in_words(inputs: &Inputs<'_>) -> words::Report {
     words::Report {
         flow: relay.is_standby.then_some(elsewhere),
         has_backlog: false,
+        pauses: inputs.snapshot.pauses.clone(),
+        hides_names: !inputs.has_details,
         findings,
         state,
         relay,
@@ -144,8 +149,13 @@ fn events(inputs: &Inputs<'_>) -> Events {
     // A relay without a connection does not know what is waiting.
     if snapshot.link.is_some() {
         events.per_second = Some(inputs.history.recent_rate());
+        // A paused relay does not read the WAL, so it cannot count what waits there.
+        if snapshot.pauses.relay.is_some() && !inputs.is_polling {
+            events.pending = None;
+        }
         events.oldest = facts.oldest_pending_seconds().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        events.is_paused = facts.circuit_breaker() != "closed";
+        events.is_stopped = snapshot.pauses.relay.is_some();
+        events.is_retrying = facts.circuit_breaker() != "closed" && !events.is_stopped;
     }
     events
 }

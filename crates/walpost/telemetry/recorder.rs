@@ -15,6 +15,7 @@ use walpost_core::problem::Problem;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, Session, View};
 use walpost_core::wal::traffic::Traffic;
+use walpost_postgres::own_records::pause::Pauses;
 use walpost_postgres::wal::report::Report;
 
 use super::measurements::{BackfillProgress, Publishing};
@@ -227,6 +228,7 @@ impl Recorder {
     pub(crate) fn reconnecting(&mut self, cause: &'static str, reason: &Problem) {
         *self.totals.reconnects.entry(cause).or_default() += 1;
         self.status.lock().totals.clone_from(&self.totals);
+        self.status.lock().is_changing_pause = false;
         self.status.enter(Phase::Reconnecting(reason.clone()));
     }
 
@@ -292,6 +294,8 @@ impl Recorder {
         snapshot.down_since = self.status.clock().now();
         // Only the active instance keeps these current.
         snapshot.reconciliation = None;
+        snapshot.pauses = Pauses::default();
+        snapshot.is_changing_pause = false;
         snapshot.dlq = None;
         snapshot.sink_outage = None;
         snapshot.marks_unread = None;

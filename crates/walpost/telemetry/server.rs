@@ -6,6 +6,7 @@
 
 mod access;
 
+use crate::report::pauses;
 use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -223,6 +224,7 @@ impl Handler {
             body["events_per_second"] = json!(self.history().recent_rate());
             body["pending_events"] = json!(facts.pending_events());
             body["oldest_pending_seconds"] = json!(facts.oldest_pending_seconds());
+            body["paused"] = json!(pauses::as_json(facts.pauses()));
             body["details"] = json!(details(facts.reasons(), &warnings, &findings));
         }
         let code = if health.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

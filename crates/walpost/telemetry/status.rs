@@ -14,6 +14,7 @@ use walpost_core::wal::session::{Counters, View};
 use walpost_core::wal::traffic::Flow;
 use walpost_events::redact::matches::Matches;
 use walpost_postgres::admin::usage::Usage;
+use walpost_postgres::own_records::pause::Pauses;
 use walpost_postgres::poll::waiting::ParkedRows;
 use walpost_postgres::wal::report::{Report, Walsender};
 
@@ -132,6 +133,10 @@ pub(crate) struct Snapshot {
     pub oldest_dead_letter: Option<Timestamp>,
     /// The last round of `[reconcile]`.
     pub reconciliation: Option<Reconciliation>,
+    /// What an operator has paused. A standby does not read it.
+    pub pauses: Pauses,
+    /// Whether the relay replaces its session only because a pause has changed.
+    pub is_changing_pause: bool,
 }
 
 /// The phase of a relay's life cycle.

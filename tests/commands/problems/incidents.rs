@@ -44,6 +44,9 @@ incidents! {
     receiver_answers_500: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
     two_causes_at_once: [webhook_wal], slow [webhook_poll, pubsub_wal, pubsub_poll];
     // With Pub/Sub, the relay finds the missing topic before it publishes, so the first cause never arises.
+    restart_during_an_outage: [webhook_poll], slow [pubsub_poll];
+    header_column_is_renamed: [webhook_wal], slow [webhook_poll];
+    deferred_event_has_an_age: [webhook_wal], slow [webhook_poll];
     cause_changes: [webhook_wal], slow [webhook_poll];
     role_is_revoked: [], slow [pubsub_wal, pubsub_poll];
     key_is_revoked: [], slow [pubsub_wal, pubsub_poll];
@@ -220,6 +223,36 @@ fn two_causes_at_once(mut site: Site) {
     assert!(site.status().says("answered 404"));
     site.create_topic("refund");
     site.assert_ended(&expected);
+}
+
+fn restart_during_an_outage(mut site: Site) {
+    site.receiver().fail_keys(&[("1", Reply::Status(503))]);
+    site.start();
+    site.insert(ROUTE, "1");
+    site.wait_for("the outage", || site.status().says("[poll_rows_retrying]"));
+    site.stop();
+    site.admin("UPDATE outbox SET next_attempt_at = now() + interval '1 hour'");
+    site.start();
+    site.wait_for("the earlier outage", || !site.is_ready() && site.page().says("answered 503"));
+    site.receiver().fail_keys(&[]);
+    site.admin("UPDATE outbox SET next_attempt_at = now()");
+    site.wait_for("the recovery", || site.is_ready());
+}
+
+fn header_column_is_renamed(mut site: Site) {
+    site.admin("ALTER TABLE outbox ADD region text DEFAULT 'eu'");
+    site.change_destination(|config| config.outbox_key("headers", "{ region = '{region}' }"));
+    site.start();
+    site.wait_for("the start", || site.is_ready());
+    site.admin("ALTER TABLE outbox RENAME region TO area");
+    site.insert(ROUTE, "1");
+    site.wait_for("the error on the page", || site.page().says("unhealthy") && site.page().says("[column_missing]"));
+}
+
+fn deferred_event_has_an_age(mut site: Site) {
+    site.start();
+    site.insert("refund", "42");
+    site.wait_for("its age", || site.metric("walpost_oldest_pending_age_seconds") > 8.0);
 }
 
 fn cause_changes(mut site: Site) {

@@ -11,6 +11,19 @@ section! {
     STATUS_LIMITED = "status_limited":
         "`status` ran with another role than the relay's. As an error, the role lacks [a \
          grant](security.md#a-role-for-on-call).";
+    PAUSE_UNCONFIRMED = "pause_unconfirmed":
+        "The [pause](pausing.md) is stored, but the named instance may still send. Stop it, or run `pause` again.";
+    PAUSE_UNSUPPORTED = "pause_unsupported": "This set-up cannot hold one topic. Pause the whole relay.";
+    TOPIC_UNKNOWN = "topic_unknown": "No outbox of the relay publishes to a topic with this name.";
+    RELAY_NOT_SET_UP = "relay_not_set_up":
+        "The database has no record of the file's relay. Use the file of a relay that exists, or `--url`.";
+    RELAY_EXISTS = "relay_exists":
+        "Another relay already publishes this table. A second one publishes each event again.";
+    RELAY_NOT_CHOSEN = "relay_not_chosen":
+        "[`--url`](incidents.md) found no relay, several, or none with that name. Choose one with `--relay`.";
+    FILE_NEEDED = "file_needed": "This does not work with [`--url`](incidents.md) alone. Use the relay's file.";
+    STORED_RELAY_INVALID = "stored_relay_invalid":
+        "The relay's description in the database does not fit its slot or its table. Use the relay's file.";
     OUTPUT_CLOSED = "output_closed": "The reader of standard output has exited. Restart both.";
     OUTPUT_FAILED = "output_failed":
         "Standard output or an output file cannot be written. Check space and permissions.";

@@ -17,6 +17,8 @@ section! {
     STOPPING = "stopping": "The relay is delivering pending records before it exits.",
         Advice::reason(Severity::Note, "Stopping", "the-relay-does-not-start-or-exits",
             "Wait for the relay to exit. If nobody stopped it, read its last log lines.");
+    PAUSED = "paused": "An operator has [paused](pausing.md) the relay or a topic. `walpost resume` ends that.";
+    RESUMED = "resumed": "An operator has ended a pause.";
     STOPPED = "stopped": "The relay delivered and checkpointed everything, and exits.";
     DRAINED = "drained":
         "`run --drain` has settled all events from before its start.";

@@ -83,6 +83,8 @@ pub(crate) struct Dispatcher<P> {
     /// The last failure of each record that is retried while other keys go on.
     failing: BTreeMap<Ticket, Failure>,
     closed_topics: BTreeMap<Arc<str>, ClosedTopic>,
+    /// The cause with which the rows of each paused topic are deferred.
+    paused_topics: BTreeMap<Arc<str>, Cause>,
 }
 
 /// A row that must be dead-lettered, but would exceed a DLQ limit.
@@ -136,6 +138,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             isolates_keys: false,
             failing: BTreeMap::new(),
             closed_topics: BTreeMap::new(),
+            paused_topics: BTreeMap::new(),
         }
     }
 
@@ -417,6 +420,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             }
             _ if status == KeyStatus::Parked => Cause::Parked,
             (Err(error), _) => Cause::Row(Arc::clone(&error.problem)),
+            (Ok(record), _) if let Some(cause) = self.paused_topics.get(&record.topic) => cause.clone(),
             (Ok(_), Some(cause)) => cause.clone(),
             (Ok(_), None) => match self.closed_topic(ticket) {
                 Some(closed) => closed.cause.clone(),
@@ -433,6 +437,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
     }
 
     fn decide_replay(&self, ticket: Ticket, id: DeadLetterId, now: Moment) -> Decision {
+        if let Some(cause) = self.paused_replay(ticket, id) {
+            return Decision::Return(id, cause);
+        }
         match self.closed_topic(ticket) {
             Some(closed) if now < closed.paused_until => Decision::Return(id, closed.cause.clone()),
             _ if self.bisection.is_suspect_replay(id) => Decision::PublishAlone,

@@ -88,6 +88,12 @@ impl Deferred {
         }
     }
 
+    /// Returns whether the row was deferred because its topic was paused.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        matches!(self, Self::Route { cause, .. } if cause.code == codes::PAUSED)
+    }
+
     /// Returns it as a problem, whose stored line [`from_stored`](Self::from_stored) reads.
     #[must_use]
     pub fn problem(&self) -> Problem {

@@ -68,6 +68,11 @@ impl Leases {
         self.tokens.iter().map(|(bucket, token)| (*bucket, *token)).take(count)
     }
 
+    /// Returns whether a recent request has succeeded. It has then registered the instance, and read the pause.
+    pub(super) fn is_registered(&self, now: Moment) -> bool {
+        now < self.valid_until
+    }
+
     pub(super) fn count(&self, now: Moment) -> usize {
         if now < self.valid_until { self.tokens.len() } else { 0 }
     }

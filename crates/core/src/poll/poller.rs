@@ -13,6 +13,7 @@ use super::work_time::WorkTime;
 use super::{BUCKETS, Grant, Outcomes, Read, Request, Row, Rows, Settings, slow_keys};
 use crate::delivery::breaker::Breaker;
 use crate::diagnostics::failure::Failure;
+use crate::pause::Paused;
 use crate::port::{Delivery, Refusal, Ticket, Window};
 use crate::problem::Problem;
 use crate::record::Record;
@@ -43,6 +44,10 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause after a sweep is at least this many times its duration, which grows with the number of parked rows.
 const SWEEP_PAUSE_FACTOR: u32 = 20;
+
+/// How long the rows that were read may still be published after a pause has changed. Withdrawing them at once would
+/// duplicate those in flight.
+const PAUSE_GRACE: Duration = Duration::from_secs(5);
 
 /// The longest delay after a failed statement.
 const RETRY_CEILING: Duration = Duration::from_secs(5);
@@ -101,7 +106,7 @@ pub struct Poller {
     skipping: slow_keys::Skipping,
     next_read_at: Moment,
     pace: Pace,
-    paused_until: Moment,
+    next_paced_read_at: Moment,
     /// When the last read ended, and when the last row was seen.
     read_at: Moment,
     active_at: Moment,
@@ -118,6 +123,9 @@ pub struct Poller {
     offer_at: Option<Moment>,
     is_sink_reachable: bool,
     is_stopping: bool,
+    paused: Paused,
+    /// Set until the rows that were read before the last change of the pause are finished. They are abandoned then.
+    pause_due_at: Option<Moment>,
 }
 
 impl Poller {
@@ -136,7 +144,7 @@ impl Poller {
             skipping: slow_keys::Skipping::default(),
             next_read_at: now,
             pace: Pace::default(),
-            paused_until: now,
+            next_paced_read_at: now,
             read_at: now,
             active_at: now,
             read_backoff: backoff.clone(),
@@ -150,6 +158,8 @@ impl Poller {
             offer_at: None,
             is_sink_reachable: true,
             is_stopping: false,
+            paused: Paused::default(),
+            pause_due_at: None,
             settings,
         }
     }
@@ -189,6 +199,29 @@ impl Poller {
         self.is_sink_reachable = is_reachable;
     }
 
+    /// Takes what an operator has paused. Call it before the result of each lease request.
+    pub fn set_pause(&mut self, paused: Paused, now: Moment) {
+        if paused != self.paused {
+            self.paused = paused;
+            self.pause_due_at.get_or_insert(now.after(PAUSE_GRACE));
+        }
+    }
+
+    /// Returns whether no paused row is being published, and none will be.
+    #[must_use]
+    pub fn has_applied_pause(&self) -> bool {
+        self.pause_due_at.is_none()
+    }
+
+    fn apply_pause(&mut self, now: Moment) {
+        if self.pause_due_at.is_some() && self.reading.is_none() && self.publisher.batches.is_empty() {
+            self.pause_due_at = None;
+            self.publisher.paused_topics.clone_from(&self.paused.topics);
+            self.next_read_at = now;
+            self.next_sweep_at = now;
+        }
+    }
+
     /// Makes the rows of a topic fail without being sent, for the next two seconds. They may become dead only
     /// if `is_confirmed`.
     pub fn close_topic(&mut self, topic: Arc<str>, problem: Problem, is_confirmed: bool, now: Moment) {
@@ -216,9 +249,10 @@ impl Poller {
     /// Returns the next request for the database. Call it until it returns `None`.
     pub fn next_request(&mut self, now: Moment) -> Option<Request> {
         self.collect_finished(now);
+        self.apply_pause(now);
         // An instance that cannot store outcomes lets its leases expire, so that another one can take over.
         let can_write = self.unwritten_since.is_none_or(|since| now.since(since) < self.settings.lease / 2);
-        if self.is_sink_reachable && can_write {
+        if (self.is_sink_reachable || self.paused.everything) && can_write {
             let is_idle = |bucket| {
                 let mut open = self.publisher.batches.iter().map(|batch| &batch.outcomes).chain(&self.unwritten);
                 !self.busy.contains_key(&bucket) && open.all(|outcomes| outcomes.bucket != bucket)
@@ -247,7 +281,7 @@ impl Poller {
 
     /// Takes the time that the server spent on a read, before its result.
     pub fn read_took(&mut self, server_time: Duration, found: &[Rows], now: Moment) {
-        self.paused_until = now.after(self.pace.pause_after(server_time, found));
+        self.next_paced_read_at = now.after(self.pace.pause_after(server_time, found));
     }
 
     /// Handles the result of a read, which is `None` if it failed.
@@ -355,8 +389,9 @@ impl Poller {
     /// Returns the next time after `now` at which the poller may have work, even if no result arrives.
     #[must_use]
     pub fn deadline(&self, now: Moment) -> Moment {
-        let timers = [self.next_read_at, self.paused_until, self.next_write_at, self.next_sweep_at];
-        let optional = self.leases.deadlines().into_iter().chain([self.publisher.deadline(), self.offer_at]);
+        let timers = [self.next_read_at, self.next_paced_read_at, self.next_write_at, self.next_sweep_at];
+        let optional =
+            self.leases.deadlines().into_iter().chain([self.publisher.deadline(), self.offer_at, self.pause_due_at]);
         let claims = self.busy.values().map(|busy| busy.claimed_until);
         let slow_batches = self.publisher.batches.iter().filter(|_| self.detaches()).map(slow_keys::detach_at);
         let deadlines = optional.chain(claims).chain(slow_batches).flatten().chain(timers);
@@ -384,7 +419,9 @@ impl Poller {
     }
 
     fn abandon_expired(&mut self, now: Moment) {
+        let is_pause_due = self.pause_due_at.is_some_and(|at| now >= at);
         let has_expired = |bucket, token| match self.busy.get(&bucket).and_then(|busy| busy.claimed_until) {
+            _ if is_pause_due => true,
             Some(until) => now >= until,
             None => self.leases.token(bucket, now) != Some(token),
         };
@@ -481,7 +518,10 @@ impl Poller {
 
     fn next_read(&mut self, now: Moment) -> Option<Request> {
         let can_publish = self.is_sink_reachable && self.publisher.is_open(now) && !self.is_stopping();
-        if self.reading.is_some() || now < self.next_read_at.max(self.paused_until) || !can_publish {
+        if self.reading.is_some() || now < self.next_read_at.max(self.next_paced_read_at) || !can_publish {
+            return None;
+        }
+        if self.paused.everything || !self.has_applied_pause() || !self.leases.is_registered(now) {
             return None;
         }
         let mut buckets: Vec<(u8, i64)> = match self.settings.is_ordered {
@@ -541,10 +581,42 @@ mod tests {
     use crate::diagnostics::label::EventLabel;
     use crate::poll::Failed;
 
+    fn registered(settings: Settings, now: Moment) -> Poller {
+        let mut poller = Poller::new(settings, 1, now);
+        poller.leases.request(now, |_| true).unwrap();
+        poller.leased(Some(Grant::default()));
+        poller
+    }
+
+    #[test]
+    fn instance_that_claims_rows_reads_none_before_it_knows_the_pause() {
+        let now = Moment::since_origin(Duration::ZERO);
+        let settings = Settings { is_ordered: false, ..Settings::default() };
+        assert_eq!(Poller::new(settings.clone(), 1, now).next_read(now), None);
+        assert!(registered(settings, now).next_read(now).is_some());
+    }
+
+    #[test]
+    fn pause_is_applied_only_after_the_outstanding_read() {
+        let now = Moment::since_origin(Duration::ZERO);
+        let mut poller = registered(Settings { is_ordered: false, ..Settings::default() }, now);
+        poller.next_read(now).unwrap();
+        poller.set_pause(Paused { everything: true, ..Paused::default() }, now);
+        poller.apply_pause(now);
+        assert!(!poller.has_applied_pause());
+        poller.read(Some(Vec::new()), now);
+        poller.apply_pause(now);
+        assert!(poller.has_applied_pause());
+        assert_eq!(poller.next_read(now), None);
+        poller.set_pause(Paused::default(), now);
+        poller.apply_pause(now);
+        assert!(poller.next_read(now).is_some());
+    }
+
     /// Returns the size that the reads settle at while this many buckets fill their batches.
     fn batch_rows_with_backlog(buckets: u8, batch_growth: usize) -> usize {
         let now = Moment::since_origin(Duration::ZERO);
-        let mut poller = Poller::new(Settings { is_ordered: false, batch_growth, ..Settings::default() }, 1, now);
+        let mut poller = registered(Settings { is_ordered: false, batch_growth, ..Settings::default() }, now);
         let mut rows = 0;
         for _ in 0..10 {
             let Some(Request::Read(read)) = poller.next_read(now) else { panic!("no read is due") };
@@ -565,7 +637,7 @@ mod tests {
     #[test]
     fn bucket_that_is_freed_during_a_read_still_counts_as_backlogged() {
         let now = Moment::since_origin(Duration::ZERO);
-        let mut poller = Poller::new(Settings { is_ordered: false, batch_growth: 4, ..Settings::default() }, 1, now);
+        let mut poller = registered(Settings { is_ordered: false, batch_growth: 4, ..Settings::default() }, now);
         let full = |bucket| Rows { has_more: true, ..Rows::new(bucket) };
         poller.next_read(now);
         poller.read(Some((0..BUCKETS).map(full).collect()), now);

@@ -14,7 +14,7 @@
 //! there waits in the table, so that the later rows of its key are parked instead of filling every read. Its address
 //! may depend on an event's type and key. So each type is closed on its own, and each row gets its first attempt.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,10 +22,11 @@ use bytes::Bytes;
 
 use super::batch::{Batch, State};
 use super::failures::Failures;
-use super::{Failed, Row, Settings};
+use super::{Failed, PAUSED_ROW_DELAY, Row, Settings};
 use crate::delivery::throttle::Throttle;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{OnBadRow, OnClosedRoute};
+use crate::pause;
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::problem::Problem;
 use crate::record::Record;
@@ -129,6 +130,7 @@ pub(super) struct Publisher {
     /// Whether a row or a topic explains the current reset, so that no backoff is needed.
     is_explained: bool,
     closed: ClosedRoutes,
+    pub(super) paused_topics: BTreeSet<Arc<str>>,
     backoff: Backoff,
     seed: u64,
     pub(super) failures: Failures,
@@ -149,6 +151,7 @@ impl Publisher {
             new_suspects: Vec::new(),
             is_explained: false,
             closed: ClosedRoutes::default(),
+            paused_topics: BTreeSet::new(),
             backoff: Backoff::new(settings.retry_initial, settings.retry_ceiling, seed),
             seed,
             failures: Failures::default(),
@@ -246,10 +249,22 @@ impl Publisher {
         false
     }
 
-    /// Fails a row that has no record or whose topic is closed. Returns whether it did.
+    /// Fails a row that has no record or whose topic is closed or paused. Returns whether it did.
     fn fails_unsent(&mut self, position @ (batch, index): Position, now: Moment) -> bool {
         let row = &self.batches[batch].entries[index].row;
         let topic = match &row.record {
+            Some(Ok(record)) if self.paused_topics.contains(&record.topic) => {
+                let failed = Failed {
+                    id: row.id,
+                    attempts: row.attempts.saturating_add(1),
+                    problem: pause::row_reason(&record.topic),
+                    retry_after: Some(PAUSED_ROW_DELAY),
+                    label: row.label(),
+                    version: row.version,
+                };
+                self.batches[batch].failed(index, failed, true);
+                return true;
+            }
             Some(Ok(_)) if self.settings.isolates_keys && row.attempts == 0 => None,
             Some(Ok(record)) => self.closed.of(record),
             Some(Err(error)) => {

@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use broker::Broker;
 use instance::Instance;
-use table::{Defect, Table, TableRow};
+use table::{Defect, FLAKY_TOPIC, Table, TableRow};
 
 use super::Settings;
 use crate::delivery::throttle::RateLimit;
 use crate::dlq::{OnBadRow, OnClosedRoute};
+use crate::pause::Paused;
 use crate::port::Window;
 use crate::time::Moment;
 use crate::util::random::Random;
@@ -35,6 +36,7 @@ struct World {
     settings: Settings,
     table: Table,
     broker: Broker,
+    paused: Paused,
     has_faults: bool,
     coverage: Coverage,
 }
@@ -59,7 +61,8 @@ impl World {
             isolates_keys: seed >= ISOLATING_SEEDS,
         };
         let (now, table) = (Moment::since_origin(Duration::ZERO), Table::new(settings.clone()));
-        Self { now, random, settings, table, broker: Broker::default(), has_faults: true, coverage: Coverage::new() }
+        let (broker, paused) = (Broker::default(), Paused::default());
+        Self { now, random, settings, table, broker, paused, has_faults: true, coverage: Coverage::new() }
     }
 
     fn note(&mut self, situation: &'static str) {
@@ -95,6 +98,17 @@ impl World {
         }
     }
 
+    /// Sometimes pauses the relay or the flaky topic, or resumes both.
+    fn change_pause(&mut self) {
+        if self.fault(1000) {
+            self.paused.everything = true;
+        } else if self.fault(1000) {
+            self.paused.topics.insert(FLAKY_TOPIC.into());
+        } else if self.random.one_in(300) {
+            self.paused = Paused::default();
+        }
+    }
+
     fn check_order(&self) {
         let mut last = BTreeMap::new();
         for id in &self.broker.first_deliveries {
@@ -120,6 +134,7 @@ fn run(seed: u64) -> Coverage {
         if world.random.one_in(100) {
             world.operate();
         }
+        world.change_pause();
         Broker::step(&mut world);
         instances.iter_mut().for_each(|instance| instance.step(&mut world));
         if !world.has_faults && world.table.is_drained() && world.table.is_shared_by(instances.len(), world.now) {
@@ -161,6 +176,8 @@ fn pollers_lose_nothing_and_keep_each_key_in_order() {
         "held outcome",
         "late statement",
         "parked row",
+        "paused relay",
+        "paused row",
         "read beside a slow key",
         "replayed row",
         "retried row",

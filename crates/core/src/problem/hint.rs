@@ -18,10 +18,27 @@ pub fn set_config_file(path: &str) {
     CONFIG_OPTION.get_or_init(|| format!(" -c {path}"));
 }
 
+/// The options by which this process has found its relay without a file, with a leading space.
+static URL_OPTIONS: OnceLock<String> = OnceLock::new();
+
+/// The commands that accept those options.
+pub const COMMANDS_WITH_URL: [&str; 7] = ["status", "dlq", "explain", "wait", "history", "pause", "resume"];
+
+/// Records how this process has found its relay without a file. The values must already be quoted for the shell.
+pub fn set_database(url: &str, relay: &str) {
+    URL_OPTIONS.get_or_init(|| format!(" --url {url} --relay {relay}"));
+}
+
 /// Returns a walpost command for a message that is plain text. `arguments` must already be quoted for the shell.
 #[must_use]
 pub fn command(arguments: &str) -> String {
-    format!("walpost {arguments}{}", CONFIG_OPTION.get().map_or("", String::as_str))
+    let accepts_url = arguments.split(' ').next().is_some_and(|name| COMMANDS_WITH_URL.contains(&name));
+    let options = match URL_OPTIONS.get() {
+        Some(options) if accepts_url => options,
+        Some(_) => " -c FILE",
+        None => CONFIG_OPTION.get().map_or("", String::as_str),
+    };
+    format!("walpost {arguments}{options}")
 }
 
 /// Prose, and the commands and statements that it suggests.

@@ -39,6 +39,19 @@ pub trait Findings: Send + Sync {
 
 static FINDINGS: OnceLock<Box<dyn Findings>> = OnceLock::new();
 
+static ACCEPTED: OnceLock<Vec<Code>> = OnceLock::new();
+
+/// Records the codes of the advice that the operator has accepted.
+pub fn accept(codes: &[Code]) {
+    ACCEPTED.get_or_init(|| codes.to_vec());
+}
+
+/// Returns whether an adapter must leave out this advice about a weak setting.
+#[must_use]
+pub fn is_accepted(advice: &Finding) -> bool {
+    !advice.is_error() && ACCEPTED.get().is_some_and(|codes| codes.contains(&advice.code))
+}
+
 /// Sends the conditions of this process to a list. Only the first call has an effect.
 pub fn show_in(findings: impl Findings + 'static) {
     FINDINGS.get_or_init(|| Box::new(findings));

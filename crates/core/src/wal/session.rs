@@ -160,6 +160,7 @@ impl Session {
         dispatcher.throttle = Throttle::new(settings.rate_limit);
         dispatcher.retry_limits = settings.retry_limits;
         dispatcher.set_isolates_keys(settings.isolates_keys);
+        dispatcher.pause_topics(&settings.paused.topics);
         let mut decoder = Decoder::new(outboxes, settings.dlq_policy.on_bad_row, &start);
         decoder.catalog.unlisted.tables = std::mem::take(&mut start.unlisted_tables);
         decoder.defers_unlisted = defers;
@@ -357,7 +358,7 @@ impl Session {
     /// Returns whether the driver should poll the DLQ store for marks: a dead letter is open, and no replay is active.
     #[must_use]
     pub fn wants_marked(&self) -> bool {
-        matches!(self.phase, Phase::Running) && self.dispatcher.dlq.wants_marked()
+        matches!(self.phase, Phase::Running) && !self.settings.paused.everything && self.dispatcher.dlq.wants_marked()
     }
 
     /// Accepts the result of [`DeadLetters::marked`](crate::port::DeadLetters::marked).
@@ -523,9 +524,10 @@ impl Session {
         matches!(self.phase, Phase::Running) && self.has_reached_stop_at() && is_settled()
     }
 
-    /// Returns whether the session still reads frames, even if it is paused at the moment.
+    /// Returns whether the session still reads frames, even if it has no room for one at the moment.
     fn is_reading(&self) -> bool {
         match &self.phase {
+            _ if self.settings.paused.everything => false,
             Phase::Running => !self.has_reached_stop_at() || self.decoder.is_checking_divergence(),
             // A stop finishes the open source transaction, so that a restart publishes no duplicates. It also finishes
             // the divergence check, so that the position can be confirmed. It does not wait for a held row.

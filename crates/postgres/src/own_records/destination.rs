@@ -11,7 +11,7 @@ use crate::client::identifier::quote_literal;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 use crate::objects::RelayTable;
 
-const FORMAT_VERSION: i32 = 1;
+pub(super) const FORMAT_VERSION: i32 = 1;
 
 /// The note with the [`Details`]. The name is part of a stored format.
 const DETAILS: &str = "details_1";
@@ -104,10 +104,37 @@ pub async fn note<T: DeserializeOwned>(session: &Session, source: &str, name: &s
     if !RelayTable::Destination.is_usable(session).await? {
         return Ok(None);
     }
+    read_note(session, source, name).await
+}
+
+pub(super) async fn read_note<T: DeserializeOwned>(
+    session: &Session,
+    source: &str,
+    name: &str,
+) -> Result<Option<T>, Error> {
     let query = "SELECT place::jsonb ->> $2::text AS note FROM walpost.destination WHERE source = $1";
     let Some(row) = session.query(query, &[&notes_of(source), &name]).await?.pop() else { return Ok(None) };
     let note: Option<&str> = field(&row, "note")?;
     Ok(note.and_then(|json| serde_json::from_str(json).ok()))
+}
+
+/// Returns each source that has a destination or a note, with this note if it is readable.
+pub async fn all_notes<T: DeserializeOwned>(session: &Session, name: &str) -> Result<Vec<(String, Option<T>)>, Error> {
+    const QUERY: &str = "
+        SELECT name, (SELECT place::jsonb ->> $2::text FROM walpost.destination WHERE source = $1::text || name) AS note
+        FROM (SELECT DISTINCT CASE WHEN starts_with(source, $1) THEN substr(source, length($1) + 1)
+                                   ELSE source END AS name
+              FROM walpost.destination) AS sources
+        ORDER BY name";
+    if !RelayTable::Destination.is_usable(session).await? {
+        return Ok(Vec::new());
+    }
+    let mut notes = Vec::new();
+    for row in session.query(QUERY, &[&notes_of(""), &name]).await? {
+        let note: Option<&str> = field(&row, "note")?;
+        notes.push((field(&row, "name")?, note.and_then(|json| serde_json::from_str(json).ok())));
+    }
+    Ok(notes)
 }
 
 /// Stores a note, which is an object or an array. `None` removes it. Returns `false` if the role cannot use the table.
@@ -137,6 +164,6 @@ fn note_statement(source: &str, name: &str, value: &impl Serialize, from: &str) 
     )
 }
 
-fn notes_of(source: &str) -> String {
+pub(super) fn notes_of(source: &str) -> String {
     format!("notes of {source}")
 }

@@ -343,11 +343,13 @@ impl PolledTable {
     pub async fn retry_reasons(&self, session: &Session) -> Result<Vec<RetryReason>, Error> {
         let Sql { table, may_block, is_timed, texts: [_, route, _], columns: Columns { id, last_error, .. }, .. } =
             &self.sql;
+        let is_paused = self.sql.is_paused();
         let statement = format!(
             "SELECT route, reason FROM (
                  SELECT left({route}, 100) AS route, split_part({last_error}, ' ', 1) AS code,
                         max({last_error}::text) AS reason, min({id} + 0) AS first
-                 FROM {table} WHERE ({may_block}) AND {is_timed} AND {last_error} IS NOT NULL GROUP BY 1, 2) AS causes
+                 FROM {table} WHERE ({may_block}) AND {is_timed} AND NOT ({is_paused}) AND {last_error} IS NOT NULL
+                 GROUP BY 1, 2) AS causes
              ORDER BY row_number() OVER (PARTITION BY code ORDER BY first), first LIMIT {MAX_RETRY_REASONS}"
         );
         let mut reasons = Vec::new();

@@ -52,6 +52,7 @@ faults! {
     RelayKill = "relay-kill", "kill -9 the relay while rows are pending";
     RelayFreeze = "relay-freeze", "SIGSTOP the relay, then SIGCONT";
     RelayStop = "relay-stop", "SIGTERM the relay; it must exit with code 0 and send no duplicates";
+    RelayPause = "relay-pause", "pause the relay while rows are pending, then resume it; it must send no duplicates";
     BrokerKill = "broker-kill", "kill -9 the broker, then restart it with its data";
     BrokerFreeze = "broker-freeze", "SIGSTOP the broker, then SIGCONT";
     BrokerRestart = "broker-restart", "stop the broker cleanly, then restart it with its data";

@@ -42,6 +42,7 @@ pub(super) fn inject(run: &mut Run, step: &Step) -> Result<Effect, Error> {
         Fault::RelayKill => processes::kill_relay(run),
         Fault::RelayFreeze => processes::freeze_relay(run, step),
         Fault::RelayStop => processes::stop_relay(run),
+        Fault::RelayPause => processes::pause_relay(run, step),
         Fault::BrokerKill | Fault::BrokerRestart => processes::restart_broker(run, step),
         Fault::BrokerFreeze => processes::freeze_broker(run, step),
         Fault::BrokerFreezeRelayKill => processes::kill_relay_of_frozen_broker(run, step),

@@ -5,14 +5,15 @@ use std::time::Duration;
 use clap::Args;
 
 use super::Outbox;
+use crate::cli::duration;
 use crate::cli::events::Note;
-use crate::cli::{ConfigFile, duration};
+use crate::cli::target::RelayChoice;
 use crate::commands;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Erase {
     #[command(flatten)]
-    config: ConfigFile,
+    target: RelayChoice,
     /// The value of the outbox's key column
     #[arg(long, allow_hyphen_values = true, value_parser = parse_key)]
     key: String,
@@ -33,10 +34,10 @@ pub(in crate::cli) struct Erase {
 }
 
 impl Erase {
-    pub(in crate::cli) fn into_options(self) -> (ConfigFile, commands::Erase) {
-        let Self { config, key, outbox, route, wait, note, yes } = self;
+    pub(in crate::cli) fn into_options(self) -> (RelayChoice, commands::Erase) {
+        let Self { target, key, outbox, route, wait, note, yes } = self;
         (
-            config,
+            target,
             commands::Erase {
                 key,
                 outbox: outbox.map(|outbox| outbox.0),

@@ -20,7 +20,7 @@ pub(super) fn schemas(url: &str) -> Vec<String> {
 }
 
 /// Removes the passwords from a URL or a connection string. Returns `None` if one remains in an unusual spelling.
-pub(super) fn without_passwords(url: &str) -> Option<String> {
+pub(crate) fn without_passwords(url: &str) -> Option<String> {
     let pattern = if url.contains("://") {
         r"(?<=[?&])(ssl)?password=[^&]*&?"
     } else {

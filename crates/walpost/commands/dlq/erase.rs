@@ -6,6 +6,7 @@
 //! Before that, it records the events in `walpost.erased`. Their dead letters were all that kept a restarted relay, a
 //! fill or `reconcile` from publishing them.
 
+use crate::operations::relays;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -62,6 +63,9 @@ struct Matches(BTreeMap<(TableName, Option<String>), (u64, u64)>);
 
 /// Prints the key's dead letters, and deletes them if `--yes` was given.
 pub(crate) async fn erase(settings: Settings, options: Erase) -> Outcome {
+    if settings.description().is_some() {
+        return Err(relays::file_needed("erasing", "only the file says where else the events are stored"));
+    }
     match Polled::of(&settings) {
         Some(polled) => {
             reject_unknown_outbox(&settings, &options)?;

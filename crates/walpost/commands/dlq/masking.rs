@@ -15,7 +15,8 @@ use crate::config::Settings;
 #[derive(Clone, Copy)]
 pub(super) struct Masking<'a> {
     router: &'a Router,
-    redactor: &'a Redactor,
+    /// `None` if the command has no file. Any payload or header may then be personal data.
+    redactor: Option<&'a Redactor>,
     /// A registry's schema may give a redacted field other names, which are unknown here.
     hides_payload: bool,
 }
@@ -23,6 +24,19 @@ pub(super) struct Masking<'a> {
 impl<'a> Masking<'a> {
     /// Returns a table's rules if it has any, and then prints a note that the output is masked.
     pub(super) fn announce(settings: &'a Settings, table: &TableName) -> Option<Self> {
+        if settings.description().is_some() {
+            complain!(
+                "note: only the relay's file has the redaction rules, so {MASK} replaces the payload and the \
+                       headers"
+            );
+            let mut outboxes = settings.all_outboxes().iter();
+            let outbox = outboxes.clone().find(|outbox| outbox.table == *table).or(settings.pattern_of(table));
+            return Some(Self {
+                router: &outbox.or_else(|| outboxes.next())?.router,
+                redactor: None,
+                hides_payload: true,
+            });
+        }
         let (router, redactor) = settings.redaction(table)?;
         let hides_payload = redactor.has_paths() && settings.is_encoded(table);
         let shown = if hides_payload {
@@ -31,7 +45,7 @@ impl<'a> Masking<'a> {
             format!(", so the payload is the row's own, with {MASK} for whatever may be personal data")
         };
         complain!("note: this outbox has redaction rules{shown}; to see the original, query the outbox");
-        Some(Self { router, redactor, hides_payload })
+        Some(Self { router, redactor: Some(redactor), hides_payload })
     }
 
     /// Returns the text to show for a column. Only what a record would reveal is shown.
@@ -43,6 +57,12 @@ impl<'a> Masking<'a> {
         if self.router.mapping().json_fields.iter().any(|field| field.column == name) {
             return MASK.into();
         }
+        let mapping = self.router.mapping();
+        if self.redactor.is_none()
+            && ![&mapping.id_column, &mapping.route_column, &mapping.key_column].contains(&&name.to_owned())
+        {
+            return MASK.into();
+        }
         let is_shown = self.is_read(name) && !self.becomes_redacted_header(name) && !self.holds_headers(name);
         if is_shown { text.to_vec() } else { MASK.into() }
     }
@@ -52,13 +72,15 @@ impl<'a> Masking<'a> {
     }
 
     fn payload(self, text: &[u8]) -> Vec<u8> {
-        if self.hides_payload {
-            return MASK.into();
-        }
+        let Some(redactor) = self.redactor.filter(|_| !self.hides_payload) else { return MASK.into() };
         let is_bytea = text.starts_with(b"\\x");
         let bytes = if is_bytea { parse_bytea(text).ok() } else { None };
         let payload = bytes.as_deref().unwrap_or(text);
-        self.redactor.masked(payload).unwrap_or_else(|_| MASK.into())
+        redactor.masked(payload).unwrap_or_else(|_| MASK.into())
+    }
+
+    fn hides_header(self, name: &str) -> bool {
+        self.redactor.is_none_or(|redactor| redactor.redacts_header(name))
     }
 
     fn is_read(self, column: &str) -> bool {
@@ -70,11 +92,11 @@ impl<'a> Masking<'a> {
     fn becomes_redacted_header(self, column: &str) -> bool {
         let placements = &self.router.mapping().placements;
         let is_placed = placements.iter().any(|placed| match &placed.target {
-            Target::Header(header) => placed.column == column && self.redactor.redacts_header(header),
+            Target::Header(header) => placed.column == column && self.hides_header(header),
             _ => false,
         });
         let mut shaped = self.router.mapping().shape.headers.iter();
-        is_placed || shaped.any(|(header, source)| source.name == column && self.redactor.redacts_header(header))
+        is_placed || shaped.any(|(header, source)| source.name == column && self.hides_header(header))
     }
 
     fn holds_headers(self, column: &str) -> bool {
@@ -94,7 +116,7 @@ impl<'a> Masking<'a> {
         record.headers.retain(|header| unique_id(header).is_none());
         for header in &mut record.headers {
             if let Some(value) = &mut header.value
-                && self.redactor.redacts_header(&header.name)
+                && self.hides_header(&header.name)
             {
                 *value = MASK.into();
             }

@@ -2,6 +2,7 @@
 //!
 //! A replay or drop changes the rows at once. The relay then releases the rows that were parked behind them.
 
+use crate::operations::{pausing, relays};
 use std::io::IsTerminal as _;
 use std::time::Instant;
 
@@ -161,6 +162,10 @@ pub(super) async fn dlq(
     audit: &Audit<'_>,
 ) -> Result<(), SetupError> {
     let sql = polled.settings.connect(sql::BULK_TIMEOUT).await?;
+    if matches!(action, Dlq::Mark(_)) {
+        relays::require_own_table(&sql, polled).await?;
+        pausing::print_notes(&sql, polled.settings).await;
+    }
     let mut admin = Admin { settings: polled.settings, table: polled.open(&sql, None).await?, sql };
     if let Dlq::List { filter, .. } | Dlq::Mark(Marking { filter, .. }) = &action {
         if filter.topic.is_some() {
@@ -188,6 +193,7 @@ pub(super) async fn dlq(
             if only_failed {
                 admin.table = admin.table.only_failed();
             } else if marking.mark == Mark::Drop && marking.filter.ids.is_empty() {
+                admin.refuse_paused_rows().await?;
                 admin.keep_retrying(&marking.filter).await?;
             }
             admin.change(&marking, audit).await
@@ -206,6 +212,18 @@ impl Admin<'_> {
         let (failed, parked) = self.table.count_blocking(&self.sql, &Filter { limit: None, ..filter.clone() }).await?;
         summarize(rows.len() as u64, failed + parked, "row");
         Ok(())
+    }
+
+    /// Fails if a drop by a filter could delete the rows that are parked behind a paused one, which have not failed.
+    async fn refuse_paused_rows(&self) -> Result<(), SetupError> {
+        let paused = pausing::load(&self.sql, self.settings).await?.paused();
+        let Some(topic) = self.table.paused_topics(&self.sql, &paused).await?.pop() else { return Ok(()) };
+        let problem = Problem::new(
+            codes::PAUSED,
+            format!("nothing was dropped, because rows wait for the paused topic {topic:?}"),
+        )
+        .hint("add --state failed, or name the rows with --id");
+        Err(CommandError::new(Exit::Paused, problem).into())
     }
 
     async fn show(&self, id: i64, form: DlqFormat) -> Result<(), SetupError> {

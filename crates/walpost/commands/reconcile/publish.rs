@@ -1,5 +1,6 @@
 //! Publishes the rows that a reconciliation found missing, while the relay may be running.
 
+use crate::operations::pausing;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
@@ -57,6 +58,7 @@ pub(super) async fn missing(
         report!("dry run, nothing was changed; to publish {}, add --yes", counted(total, "event"));
         return Ok(0);
     }
+    pausing::refuse_any(sql, settings).await?;
     let subject = format!("{}, missing events {}", settings.outbox_names(), options.selection());
     let entry = Audit::new(settings, options.note.as_deref(), &[]).begin("reconcile", &subject).await;
     if let Some(polled) = requeuing(settings) {

@@ -1,5 +1,6 @@
 //! `walpost repair --fill`: previews a [fill](crate::runtime::fill), or runs it.
 
+use crate::operations::pausing;
 use walpost_core::problem::hint::Hint;
 
 use super::{Outcome, options, show};
@@ -26,6 +27,10 @@ pub(super) async fn fill(
     audit: &Audit<'_>,
 ) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
+    match lock {
+        Some(_) => pausing::refuse_any(&diagnosis.sql, &diagnosis.configured).await?,
+        None => pausing::print_notes(&diagnosis.sql, &diagnosis.configured).await,
+    }
     let mut analysis = match lock {
         Some(_) => LossAnalysis::run(&settings, &diagnosis, &request, None).await?,
         None => LossAnalysis::preview(&settings, &diagnosis, &request).await?,

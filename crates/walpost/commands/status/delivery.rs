@@ -44,6 +44,7 @@ pub(super) enum State {
     Flowing,
     Stalled,
     Stopped,
+    Paused,
     Unknown,
 }
 
@@ -52,6 +53,10 @@ fn as_text<S: Serializer>(reason: &Hint, serializer: S) -> Result<S::Ok, S::Erro
 }
 
 impl Delivery {
+    pub(super) fn paused() -> Self {
+        Self::new(State::Paused, "an operator has paused the relay")
+    }
+
     fn new(state: State, reason: impl Into<Hint>) -> Self {
         Self { state, reason: reason.into(), problem: None, is_backlog: false }
     }
@@ -140,6 +145,9 @@ fn conclude(look: Look, max_age: Duration, is_last: bool) -> Option<Delivery> {
         }
         Unsettled::Event { age, .. } if age <= max_age && !max_age.is_zero() => {
             Delivery { is_backlog: age >= BACKLOG_AGE, ..Delivery::new(State::Flowing, oldest.to_string()) }
+        }
+        Unsettled::Deferred(deferred) if deferred.is_paused() => {
+            Delivery::new(State::Flowing, "only paused topics wait")
         }
         _ if !is_last => return None,
         Unsettled::Event { hides_progress: true, .. } => Delivery::new(

@@ -1,5 +1,6 @@
 //! The output of `walpost status --json`. The field names are a stable interface.
 
+use crate::report::pauses::{self, PauseEntry};
 use serde::Serialize;
 use serde_json::Value;
 use walpost_core::position;
@@ -35,6 +36,8 @@ struct Report<'a> {
     warnings: Vec<String>,
     /// What the database shows about delivery. Null if the relay responded, or the database cannot be queried.
     delivery: Option<&'a Delivery>,
+    /// What an operator has paused.
+    paused: Vec<PauseEntry<'a>>,
     /// The body of the relay's `/readyz` response. Null if this relay did not respond.
     endpoint: Option<&'a Value>,
     #[serde(flatten)]
@@ -89,6 +92,7 @@ impl<'a> Report<'a> {
             notes,
             warnings,
             delivery: status.delivery.as_ref(),
+            paused: pauses::as_json(&status.pauses),
             endpoint: match &status.relay {
                 Readiness::Responded { response, .. } => Some(response),
                 _ => None,

@@ -16,6 +16,8 @@ pub(super) struct Table<'a> {
     retrying: u64,
     parked: u64,
     dead: u64,
+    /// The rows that wait for a paused topic.
+    paused: u64,
     oldest_pending_seconds: Option<f64>,
     /// The number of buckets that each running instance holds.
     instances: BTreeMap<&'a str, u64>,
@@ -29,6 +31,7 @@ impl<'a> Table<'a> {
             retrying: summary.retrying,
             parked: summary.parked,
             dead: summary.dead,
+            paused: summary.parked_rows.paused,
             oldest_pending_seconds: summary.oldest_ready.map(|age| age.as_secs_f64()),
             instances: summary.instances.iter().map(|(name, leases)| (name.as_str(), *leases)).collect(),
         }

@@ -15,7 +15,7 @@ use crate::report::{COLUMN, Events, Relay, Report, Route, Wal};
 
 pub(super) fn print(settings: &Settings, status: &Status<'_>, detail: Detail) {
     let mut lines = report(settings, status).lines(detail);
-    if detail == Detail::Short && is_unheard(status) {
+    if detail == Detail::Short && is_unheard(status) && settings.description().is_none() {
         lines.push(Line::new("endpoint", details::endpoint(settings, &status.relay)));
     }
     output::report_problem(&ProblemLines::of_lines(COLUMN, &lines));
@@ -61,6 +61,8 @@ fn report(settings: &Settings, status: &Status<'_>) -> Report {
         has_backlog: status.delivery.as_ref().is_some_and(|delivery| delivery.is_backlog),
         events,
         wal,
+        pauses: status.pauses.clone(),
+        hides_names: false,
     }
 }
 
@@ -68,7 +70,7 @@ fn flow(settings: &Settings, delivery: &Delivery, events: &Events) -> Option<Hin
     let state = Hint::new(format!("{:?}", delivery.state).to_lowercase());
     match delivery.state {
         State::Idle if events.waiting() > Some(0) => None,
-        State::Idle => Some(state),
+        State::Idle | State::Paused => Some(state),
         // The counts of the table say the rest.
         _ if settings.is_polling() => Some(state),
         _ => Some(state.text(" (").append(printable_line(&delivery.reason)).text(")")),
@@ -80,14 +82,16 @@ fn events(status: &Status<'_>) -> Events {
         None => status.relay.events(),
         Some(State::Idle) => Events { pending: Some(0), ..Events::default() },
         Some(State::Flowing) => Events::default(),
-        Some(State::Stalled | State::Stopped | State::Unknown) => Events { is_stopped: true, ..Events::default() },
+        Some(State::Stalled | State::Stopped | State::Paused | State::Unknown) => {
+            Events { is_stopped: true, ..Events::default() }
+        }
     };
     match status.source {
         Some(Source::Slot(_, DlqStatus::Open(tally))) => events.dlq = tally.counts,
         Some(Source::Table(summary)) => {
             events = Events {
                 per_second: events.per_second,
-                is_paused: events.is_paused,
+                is_retrying: events.is_retrying,
                 is_stopped: events.is_stopped,
                 pending: Some(summary.pending),
                 oldest: summary.oldest_ready.max(summary.oldest_retrying),

@@ -20,7 +20,9 @@ mod router_options;
 mod shape;
 mod source;
 
+use crate::config::description::StoredKeys;
 use std::time::Duration;
+use walpost_core::codes::Code;
 
 pub(crate) use source::password_of;
 
@@ -78,12 +80,16 @@ pub(in crate::config) fn from_file(
     let stop_timeout = conversion.millis(&file.stop.timeout_ms, 0, MAX_MILLIS);
     let http = conversion.http(&file.http);
     let log = conversion.log(&file.log);
+    let accepted_warnings = conversion.accepted_warnings(&file.relay);
     let settings = Settings {
         name: name?,
         source: source?,
         outboxes: outboxes?,
         is_polling,
         is_imported: false,
+        accepted_warnings,
+        stored_keys: StoredKeys::default(),
+        description: None,
         poll: poll?,
         checkpoint: checkpoint?,
         sink: sink?,
@@ -113,6 +119,29 @@ struct Conversion<'a> {
 }
 
 impl Conversion<'_> {
+    fn accepted_warnings(&mut self, relay: &raw::Relay) -> Vec<Code> {
+        const LEAKS: [Code; 3] =
+            [codes::CONFIG_SECRET_EXPOSED, codes::REDACTION_INCOMPLETE, codes::REDACTION_UNMATCHED];
+        let key = &relay.accepted_warnings;
+        let mut accepted = Vec::new();
+        for name in key.value.iter().flat_map(|names| &names.0) {
+            match codes::find(name).map(|entry| entry.code) {
+                Some(code) if LEAKS.contains(&code) => {
+                    self.error(
+                        key,
+                        conflict(format!("{name} warns of a leak, which cannot be accepted")).hint("fix its cause"),
+                    );
+                }
+                Some(code) => accepted.push(code),
+                None => {
+                    let hint = "write the code as a warning prints it in brackets, such as \"topic_min_insync_one\"";
+                    self.error(key, out_of_range(format!("{name:?} is not a code")).hint(hint));
+                }
+            }
+        }
+        accepted
+    }
+
     fn error<T>(&mut self, field: &Field<T>, reason: impl Into<Reason>) {
         self.findings.error(&field.key, field.place, reason);
     }

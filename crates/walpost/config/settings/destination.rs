@@ -55,7 +55,10 @@ impl Settings {
     }
 
     /// Returns the value of `sink.type`.
-    pub(crate) fn sink_type(&self) -> &'static str {
+    pub(crate) fn sink_type(&self) -> &str {
+        if let Some(description) = self.description() {
+            return &description.sink;
+        }
         let sink_type = match &self.sink {
             Sink::Kafka(_) => SinkType::Kafka,
             Sink::Stdout => SinkType::Stdout,
@@ -83,6 +86,9 @@ impl Settings {
 
     /// Describes the sink for people, such as `Kafka at 127.0.0.1:9092`.
     pub(crate) fn sink_in_words(&self) -> String {
+        if let Some(description) = self.description() {
+            return description.destination.escape_debug().to_string();
+        }
         let name = match &self.sink {
             Sink::Kafka(_) => "Kafka",
             Sink::Stdout => "standard output",

@@ -1,6 +1,7 @@
 //! Derives the settings of the core session from the configuration.
 
 use std::time::Duration;
+use walpost_core::pause::Paused;
 
 use walpost_core::wal::{feedback, session};
 
@@ -37,6 +38,7 @@ impl Settings {
             silence_timeout,
             drain_timeout: self.stop_timeout,
             stop_at: None,
+            paused: Paused::default(),
             transactions: self.transaction_limits(),
             dlq_policy: self.dead_letter.policy.clone(),
             rate_limit: self.limits().rate(),

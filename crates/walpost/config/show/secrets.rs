@@ -9,7 +9,10 @@ use crate::config::template::Content;
 const HIDDEN: &str = "***";
 
 /// Parts of the names of keys whose whole value is a secret. A command may have one among its arguments.
-const SECRET_NAMES: [&str; 11] = [
+const SECRET_NAMES: [&str; 14] = [
+    "authorization",
+    "cookie",
+    "api-key",
     "passw",
     "credentials",
     "secret",

@@ -71,6 +71,33 @@ fn warns_about_a_column_that_no_path_redacts() {
 }
 
 #[test]
+fn show_prints_the_values_in_effect() {
+    let text = "retry.route_max_attempts = 3\nsink.type = 'stdout'\n\
+                [source]\nurl = 'postgres://walpost@db/app?sslmode=require'\nsslmode = 'disable'\n\
+                [[outbox]]\ntable = 'public.outbox'\nheaders = { authorization = 'Bearer s3cret' }\n";
+    let env = Fake::default();
+    let shown = show::of_text(text, &parse(text, false, &env).unwrap().settings, &env);
+    assert!(shown.contains("sslmode = \"require\"") && shown.contains("on_closed_route = \"dead_letter\""), "{shown}");
+    assert!(!shown.contains("s3cret") && !shown.contains("\"disable\""), "{shown}");
+}
+
+#[test]
+fn accepted_warnings_silence_advice_but_no_leak() {
+    let parse = |accepted: &str| {
+        let text = format!(
+            "accepted_warnings = [{accepted}]\nsink.type = 'stdout'\nsource.url = 'postgres://walpost@db/app'\n\
+             [[outbox]]\ntable = 'public.outbox'\ntrace_baggage = true\n"
+        );
+        parse(&text, false, &Fake::default())
+    };
+    let [warning] = &parse("'topic_compacted'").unwrap().warnings[..] else { panic!("expected one warning") };
+    assert!(parse(&format!("'{}'", warning.problem.code.name())).unwrap().warnings.is_empty());
+    for refused in ["'redaction_incomplete'", "'no_such_code'"] {
+        assert_eq!(parse(refused).unwrap_err()[0].key, "accepted_warnings");
+    }
+}
+
+#[test]
 fn show_prints_each_origin_and_no_secret() {
     let text = "[source]\nurl = 'postgres://walpost:s3cret@db/app'\n[[outbox]]\ntable = 'public.outbox'\n\
                 topic = '${STAGE}.{route|lower}'\n[outbox.body]\nrev = 1\n[sink]\ntype = 'stdout'\n";

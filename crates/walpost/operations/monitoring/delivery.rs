@@ -5,8 +5,11 @@
 mod dead_letters;
 mod slot;
 
+use crate::operations::pausing;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
+use walpost_core::time::Timestamp;
 
 pub(crate) use dead_letters::OpenDeadLetters;
 use slot::SlotWatch;
@@ -165,6 +168,39 @@ impl Watch {
             look.has_advanced |= open.marked < std::mem::replace(&mut self.marked, open.marked);
         }
         Ok((look, open))
+    }
+
+    /// Fails if the events that are left cannot be published before an operator ends a pause.
+    pub(crate) async fn refuse_pause(&mut self, oldest: &Unsettled) -> Result<(), SetupError> {
+        let sql = self.take_session().await?;
+        let pauses = pausing::load(&sql, &self.settings).await?;
+        let topics = match (&self.source, oldest) {
+            _ if pauses.topics.is_empty() => Vec::new(),
+            (Some(Source::Table { table, .. }), _) => table.paused_topics(&sql, &pauses.paused()).await?,
+            (_, Unsettled::Deferred(_)) => OpenDeadLetters::deferred_topics(&sql, &self.settings).await?,
+            _ => Vec::new(),
+        };
+        self.sql = Some(sql);
+        let is_awaited = |topic: &str| topics.iter().any(|awaited| **awaited == *topic);
+        match pauses.all().find(|(topic, _)| topic.is_none_or(is_awaited)) {
+            Some((topic, pause)) => Err(pausing::refusal(topic, pause).into()),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the ID of each dead letter that waits for an operator, with that of its event. In poll mode, `before` is
+    /// compared with the time of the row.
+    pub(crate) async fn undecided(
+        &mut self,
+        before: Option<Timestamp>,
+    ) -> Result<BTreeMap<i64, Option<String>>, SetupError> {
+        let sql = self.take_session().await?;
+        let undecided = match &self.source {
+            Some(Source::Table { table, .. }) => dead_letters::undecided_rows(&sql, table, before).await?,
+            _ => dead_letters::undecided_entries(&self.settings, before).await?,
+        };
+        self.sql = Some(sql);
+        Ok(undecided)
     }
 
     pub(crate) async fn dead_letters(&mut self) -> Result<OpenDeadLetters, SetupError> {

@@ -88,7 +88,7 @@ impl Readiness {
             pending: response["pending_events"].as_f64().map(Events::count),
             is_estimate: true,
             oldest: self.oldest_pending(),
-            is_paused: response["circuit_breaker"].as_str().is_some_and(|state| state != "closed"),
+            is_retrying: response["circuit_breaker"].as_str().is_some_and(|state| state != "closed"),
             ..Events::default()
         }
     }

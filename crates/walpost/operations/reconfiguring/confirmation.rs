@@ -1,5 +1,6 @@
 //! Finds the changes of a relay's settings that only the operator can allow, and stores the confirmations.
 
+use crate::operations::relays;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
@@ -70,6 +71,7 @@ pub(crate) async fn adopt(
     let counts = partitions::last_counts(sql, settings).await?;
     switch::adopt(sql, settings, walsender).await?;
     partitions::adopt(sql, settings, &counts).await?;
+    relays::describe(sql, settings).await?;
     if !confirmed(sql, settings).await?.is_empty() {
         store_note::<Vec<String>>(sql, &source(settings), CONFIRMED, None).await?;
     }
@@ -94,7 +96,7 @@ pub(crate) async fn store(sql: &sql::Session, settings: &Settings, change: &Chan
 }
 
 /// Returns the error for a decision that the role cannot store.
-pub(in crate::operations) async fn cannot_store(sql: &sql::Session) -> Result<CommandError, PostgresError> {
+pub(crate) async fn cannot_store(sql: &sql::Session) -> Result<CommandError, PostgresError> {
     let message = "cannot store the decision, because the table is missing or the role cannot write to it";
     let hint = support::remedy(sql).await?;
     Ok(CommandError::refusal(Finding::error(codes::SUPPORT_TABLE_MISSING, "walpost.destination", message, hint)))

@@ -35,7 +35,8 @@ pub(super) async fn change(
     settings: &Settings,
     previous: Option<&Destination>,
 ) -> Result<Option<Change>, PostgresError> {
-    let Some(previous) = previous else { return Ok(None) };
+    // Settings from the database are those of the last start.
+    let Some(previous) = previous.filter(|_| settings.description().is_none()) else { return Ok(None) };
     if previous.cluster.is_some() && !is_same(previous, &current(settings)) {
         identify(settings).await;
     }

@@ -1,6 +1,6 @@
 //! Log events that can occur once per row, limited so that a burst does not flood the log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,7 +61,8 @@ pub(super) struct DeadLetterLog {
     /// The dead letters that get a line, each with its number and its failed deliveries.
     unstored: BTreeMap<Ticket, (DeadLetter, u64, u32)>,
     /// The keys whose last entry other than a parked one was deferred.
-    deferred_keys: BTreeSet<ParkingKey>,
+    /// The value is whether it waits for a paused topic.
+    deferred_keys: BTreeMap<ParkingKey, bool>,
 }
 
 impl DeadLetterLog {
@@ -83,8 +84,8 @@ impl DeadLetterLog {
         let Some(key) = &entry.parking_key else { return };
         match &entry.cause {
             Cause::Parked => {}
-            Cause::Deferred(_) if self.deferred_keys.len() < MAX_KEYS => {
-                self.deferred_keys.insert(key.clone());
+            Cause::Deferred(deferred) if self.deferred_keys.len() < MAX_KEYS => {
+                self.deferred_keys.insert(key.clone(), deferred.is_paused());
             }
             Cause::Row(_) | Cause::Route(_) | Cause::Deferred(_) => {
                 self.deferred_keys.remove(key);
@@ -94,8 +95,16 @@ impl DeadLetterLog {
 
     pub(super) fn stored(&mut self, ticket: Ticket) {
         if let Some((entry, count, failures)) = self.unstored.remove(&ticket) {
-            let follows_deferred = entry.parking_key.as_ref().is_some_and(|key| self.deferred_keys.contains(key));
-            event_log::dead_lettered(&entry, count, failures, follows_deferred);
+            let head = entry.parking_key.as_ref().and_then(|key| self.deferred_keys.get(key));
+            // The log has the pause itself.
+            let is_paused = match &entry.cause {
+                Cause::Deferred(deferred) => deferred.is_paused(),
+                Cause::Parked => head == Some(&true),
+                Cause::Row(_) | Cause::Route(_) => false,
+            };
+            if !is_paused {
+                event_log::dead_lettered(&entry, count, failures, head.is_some());
+            }
         }
     }
 

@@ -1,9 +1,13 @@
 //! Runs the poller's requests in three tasks, so that reads, writes and lease renewals do not wait for each other.
 
-use std::cell::{Ref, RefCell};
+use crate::operations::pausing;
+use crate::operations::reconfiguring::publisher::source;
+use crate::telemetry::log::instance;
+use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use walpost_postgres::own_records::pause::Pauses;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
@@ -40,6 +44,8 @@ pub(super) enum Response {
     Swept(Result<Sweep, Problem>),
     /// The outcomes that were held, after another attempt to store them. It answers no request.
     Retried(Vec<Outcomes>, Written),
+    /// What an operator has paused. It precedes the result of each lease request that has succeeded.
+    Paused(Pauses),
 }
 
 struct Shared {
@@ -49,6 +55,10 @@ struct Shared {
     topics: Topics,
     /// Only the task for writes changes it.
     held: RefCell<HeldOutcomes>,
+    /// The pauses that were read last, and the number of reads so far.
+    pauses: RefCell<(Pauses, u64)>,
+    /// The revision of the pauses that the poller has applied.
+    applied: Cell<u64>,
 }
 
 pub(super) struct Database {
@@ -61,8 +71,15 @@ pub(super) struct Database {
 impl Database {
     pub(super) fn start(settings: &Settings, table: PolledTable, membership: Membership) -> Self {
         let topics = Topics::new(settings.sink());
-        let shared =
-            Rc::new(Shared { settings: settings.clone(), table, membership, topics, held: RefCell::default() });
+        let shared = Rc::new(Shared {
+            settings: settings.clone(),
+            table,
+            membership,
+            topics,
+            held: RefCell::default(),
+            pauses: RefCell::default(),
+            applied: Cell::new(0),
+        });
         let (sender, responses) = unbounded_channel();
         let workers = [(); 3].map(|()| {
             let (requests, receiver) = unbounded_channel();
@@ -87,6 +104,11 @@ impl Database {
         &self.shared.topics
     }
 
+    /// Lets the next lease request confirm this revision of the pauses.
+    pub(super) fn confirm_pauses(&self, revision: u64) {
+        self.shared.applied.set(revision);
+    }
+
     pub(super) fn held(&self) -> Ref<'_, HeldOutcomes> {
         self.shared.held.borrow()
     }
@@ -108,6 +130,81 @@ impl Database {
     }
 }
 
+impl Shared {
+    /// Performs a lease request. It reads the pauses only once that has registered the instance.
+    async fn lease(
+        &self,
+        sql: &Session,
+        released: &[u8],
+        renewal_age: Duration,
+        responses: &UnboundedSender<Response>,
+    ) -> Result<Grant, SetupError> {
+        let grant = self.membership.lease(sql, &self.table, released, renewal_age).await?;
+        let pauses = self.read_pauses(sql).await?;
+        if pauses.revision == self.applied.get() {
+            pauses.confirm(sql, &source(&self.settings), instance(), false).await?;
+        }
+        self.announce(pauses, responses);
+        Ok(grant)
+    }
+
+    async fn read_pauses(&self, sql: &Session) -> Result<Pauses, PostgresError> {
+        let known = self.pauses.borrow().0.clone();
+        pausing::follow(sql, &self.settings, &known).await
+    }
+
+    fn announce(&self, pauses: Pauses, responses: &UnboundedSender<Response>) {
+        self.pauses.replace_with(|(_, reads)| (pauses.clone(), *reads + 1));
+        // The driver may have stopped listening.
+        let _ = responses.send(Response::Paused(pauses));
+    }
+
+    fn pause_reads(&self) -> u64 {
+        self.pauses.borrow().1
+    }
+}
+
+/// What the sweeps remember.
+#[derive(Default)]
+struct Sweeper {
+    unreleased: RejectedRows,
+    /// Whether the last count has found rows of a paused topic.
+    has_paused_rows: bool,
+    /// The number of reads of the pauses before each of the last sweeps.
+    pause_reads: [u64; 3],
+}
+
+impl Sweeper {
+    async fn sweep(
+        &mut self,
+        shared: &Shared,
+        sql: &Session,
+        responses: &UnboundedSender<Response>,
+    ) -> Result<Sweep, SetupError> {
+        // An instance without its sink makes no lease request, and must still show a pause.
+        let reads = shared.pause_reads();
+        if reads == self.pause_reads[0] {
+            let pauses = shared.read_pauses(sql).await?;
+            if shared.pause_reads() == reads {
+                shared.announce(pauses, responses);
+            }
+        }
+        self.pause_reads = [self.pause_reads[1], self.pause_reads[2], reads];
+        if self.has_paused_rows {
+            let paused = shared.pauses.borrow().0.paused();
+            let released = shared.table.release_resumed(sql, &paused).await?;
+            if released > 0 {
+                return Ok(Sweep { released, ..Sweep::default() });
+            }
+        }
+        let sweep = shared.table.sweep(sql, &mut self.unreleased).await?;
+        if sweep.released == 0 {
+            self.has_paused_rows = sweep.parked_rows.paused > 0;
+        }
+        Ok(sweep)
+    }
+}
+
 /// One session, which is replaced after any error, because a failover may have made its server a standby.
 struct Worker {
     shared: Rc<Shared>,
@@ -121,15 +218,15 @@ impl Worker {
     async fn run(mut self, mut requests: UnboundedReceiver<Request>, responses: UnboundedSender<Response>) -> Self {
         let shared = Rc::clone(&self.shared);
         let Shared { table, membership, topics, held, .. } = &*shared;
-        let mut unreleased = RejectedRows::default();
+        let mut sweeper = Sweeper::default();
         while let Some(request) = requests.recv().await {
             let response = match request {
                 Request::Lease(released) => {
-                    let work = async |sql: &Session| membership.lease(sql, table, &released, Duration::ZERO).await;
+                    let work = async |sql: &Session| shared.lease(sql, &released, Duration::ZERO, &responses).await;
                     Response::Leased(self.attempt(work).await)
                 }
                 Request::IdleLease(renewal_age) => {
-                    let work = async |sql: &Session| membership.lease(sql, table, &[], renewal_age).await;
+                    let work = async |sql: &Session| shared.lease(sql, &[], renewal_age, &responses).await;
                     Response::Leased(self.attempt(work).await)
                 }
                 Request::Read(read) => {
@@ -164,7 +261,7 @@ impl Worker {
                             held.replace(remaining);
                             let _ = responses.send(Response::Retried(waiting.outcomes(), written));
                         }
-                        Ok(table.sweep(sql, &mut unreleased).await?)
+                        sweeper.sweep(&shared, sql, &responses).await
                     };
                     Response::Swept(self.attempt(work).await)
                 }

@@ -151,6 +151,7 @@ impl Reporter {
             self.held(held, now);
         }
         let (statement, result) = match response {
+            Response::Paused(_) => return,
             Response::Retried(outcomes, written) => return self.retried(outcomes, written, now),
             Response::Leased(grant) => (Statement::Lease, grant.as_ref().map(|grant| self.leased(grant.leases.len()))),
             Response::Read(read, hold, _) => {
@@ -282,7 +283,7 @@ impl Reporter {
                 continue;
             }
             self.report.parked_rows += parked.len() as u64;
-            for failed in failed {
+            for failed in failed.iter().filter(|failed| failed.problem.code != codes::PAUSED) {
                 if failed.retry_after.is_none() {
                     self.report.dead_rows += 1;
                 }

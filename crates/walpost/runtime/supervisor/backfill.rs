@@ -11,8 +11,10 @@
 mod progress;
 mod report;
 
+use super::pause::PauseWatch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use walpost_postgres::own_records::pause::Pauses;
 
 use progress::{Progress, ProgressSink};
 use walpost_core::codes;
@@ -88,7 +90,16 @@ impl Supervisor {
         let _marker = self.set_marker(&connection.sql, &connection.checkpoint);
         let (sql, mut stop) = (Arc::clone(&connection.sql), self.stop.clone());
         let watch = self.walsender_watch();
+        let applied = connection.pauses.clone();
+        let pauses = PauseWatch {
+            sql: &sql,
+            settings: &self.settings,
+            status: self.recorder.status(),
+            applied: &applied,
+            walsender: self.walsender.pid,
+        };
         let opened = tokio::select! {
+            () = pauses.changed() => return AttemptEnd::StreamChanged,
             opened = self.open_backfill(&mut connection, &pending) => Ok(opened),
             never = report::opening(self.recorder.status()) => match never {},
             () = stop.asked() => return AttemptEnd::StoppedBefore(Unfinished::default()),
@@ -160,9 +171,28 @@ impl Supervisor {
         }
     }
 
+    /// Creates the session that publishes the rows from `position` on, with the DLQ of the stream's `beginning`.
+    fn backfill_session(
+        &self,
+        beginning: session::Start,
+        position: Lsn,
+        workers: &Workers,
+        pauses: &Pauses,
+    ) -> Session {
+        let session::Start { inventory, bisection, first_ticket, .. } = beginning;
+        let start = session::Start {
+            inventory,
+            bisection,
+            first_ticket,
+            ..session::Start::at(position, NO_TIMELINE, self.seed)
+        };
+        let settings = session::Settings { paused: pauses.paused(), ..table_session::session_settings(&self.settings) };
+        Session::new(settings, self.settings.all_outboxes().clone(), workers.complete(start), self.clock.now())
+    }
+
     async fn publish_backfill(&mut self, connection: Connection, pending: &Pending, opened: Opened) -> AttemptEnd {
         // The store stays open, because a checkpoint file is locked only as long as that.
-        let Connection { sql, mut stream, store: _store, dlq_store, checkpoint, beginning, .. } = connection;
+        let Connection { sql, mut stream, store: _store, dlq_store, checkpoint, beginning, pauses, .. } = connection;
         let Opened { read, streamed, claim, started_at, position, estimate } = opened;
         let (rows, exhausted, cursors) = read.into_rows(RowFilter::except(streamed, pending.readable.key.clone()));
         let progress = Progress { sql: Arc::clone(&sql), claim, cursors: cursors.clone(), started_at };
@@ -172,20 +202,8 @@ impl Supervisor {
             describer: describer_for(&self.settings, sql.endpoint(), self.seed),
             dlq_writer: dlq_store.map(|store| DlqWriter::of(store, is_overtaking)),
         };
-        let (inventory, bisection, first_ticket) = (beginning.inventory, beginning.bisection, beginning.first_ticket);
-        let start = session::Start {
-            inventory,
-            bisection,
-            first_ticket,
-            ..session::Start::at(position, NO_TIMELINE, self.seed)
-        };
+        let mut session = self.backfill_session(beginning, position, &workers, &pauses);
         let (settings, status) = (&self.settings, &SharedStatus::new(self.clock));
-        let mut session = Session::new(
-            table_session::session_settings(settings),
-            settings.all_outboxes().clone(),
-            workers.complete(start),
-            self.clock.now(),
-        );
         let watch = self.walsender_watch();
         let mut interruption = None;
         let server_gone = async {
@@ -194,7 +212,10 @@ impl Supervisor {
                 error = discard(&mut stream) => Interruption::Lost(error),
             });
         };
-        let context = Context { settings, status, stop: self.stop.clone(), server_gone };
+        let relay_status = self.recorder.status().clone();
+        let pauses =
+            PauseWatch { sql: &sql, settings, status: &relay_status, applied: &pauses, walsender: self.walsender.pid };
+        let context = Context { settings, status, stop: self.stop.clone(), server_gone, outdated: pauses.changed() };
         let mut sink = ProgressSink { sink: &mut self.sink, progress: &progress };
         let report =
             report::Report { settings, session: status, table: &pending.backfill.table, cursors: &cursors, estimate };
@@ -221,6 +242,13 @@ impl Supervisor {
                 drop(stream);
                 self.await_release(&sql).await;
                 AttemptEnd::CommitRepeated
+            }
+            (AttemptEnd::Session { cause: Cause::Stopped, .. }, _)
+                if !self.stop.is_asked() && relay_status.lock().is_changing_pause =>
+            {
+                stream.finish().await;
+                self.await_release(&sql).await;
+                AttemptEnd::StreamChanged
             }
             // Only a stop request may end the process.
             (AttemptEnd::Session { cause: Cause::Stopped, .. }, _) if !self.stop.is_asked() => {

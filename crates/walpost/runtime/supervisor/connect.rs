@@ -22,7 +22,9 @@ mod observe;
 mod outboxes;
 mod slot;
 
+use crate::operations::pausing;
 use std::sync::Arc;
+use walpost_postgres::own_records::pause::Pauses;
 
 use walpost_core::dlq::Inventory;
 use walpost_core::dlq::deferral::UnlistedTable;
@@ -73,6 +75,7 @@ pub(super) struct Connection {
     pub(super) unlisted: Vec<UnlistedTable>,
     /// The outboxes whose setup has not run yet.
     pub(super) awaited: Vec<TableName>,
+    pub(super) pauses: Pauses,
 }
 
 impl Supervisor {
@@ -121,6 +124,8 @@ impl Supervisor {
         let ResumePoint { sql, store, server, .. } = observed.point;
         let CheckedOutboxes { awaited, sample, attachments, unlisted, .. } = observed.outboxes;
         sql.forget_facts();
+        let known = self.recorder.status().lock().pauses.clone();
+        let pauses = pausing::follow(&sql, &self.settings, &known).await?;
         if backfill.is_some() && reassembler.is_some() {
             // An operator restarted the backfill after the protocol was chosen.
             return Err(AttemptEnd::CheckpointMoved);
@@ -139,6 +144,7 @@ impl Supervisor {
             backfill,
             unlisted,
             awaited,
+            pauses,
         })
     }
 

@@ -90,6 +90,8 @@ pub(super) enum AttemptEnd {
     BackfillFailed(CommandError),
     /// An automatic fill has finished.
     Filled,
+    /// An automatic fill must not begin during a pause.
+    FillPaused(Problem),
     /// An automatic fill could not start or did not finish.
     FillFailed(CommandError),
     /// The state allows an automatic fill, but these reasons prevent it.
@@ -115,7 +117,7 @@ impl AttemptEnd {
             Self::Transaction(_) => "transaction",
             Self::Dlq(_) | Self::DlqUnavailable(_) => "dead_letters",
             Self::Start(_) | Self::Unfillable(..) => "start",
-            Self::FillFailed(_) => "fill",
+            Self::FillFailed(_) | Self::FillPaused(_) => "fill",
             Self::Lingering(_) => "lingering",
             Self::NoPrimary(_) => "no_primary",
             Self::Synchronous(_) => "synchronous_standby",
@@ -290,6 +292,7 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
         AttemptEnd::Transaction(failure) => transaction_failed(failure, sink_refusal),
         AttemptEnd::Dlq(error) => dlq_failed(&error, sink_refusal),
         AttemptEnd::SetupRefused(error) | AttemptEnd::BackfillFailed(error) => Decision::End(Err(error)),
+        AttemptEnd::FillPaused(reason) => Decision::Retry(reason),
         AttemptEnd::FillFailed(error) => fill_failed(error),
         AttemptEnd::Unfillable(state, reasons) => {
             let impossible = Problem::new(codes::FILL_NOT_POSSIBLE, "the relay cannot fill the gap by itself")

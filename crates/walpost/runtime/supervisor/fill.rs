@@ -3,6 +3,8 @@
 //! Every instance that cannot start tries to take the repair lock. The one that gets it reads the state again and
 //! fills. The others stand by.
 
+use crate::operations::pausing;
+use crate::report::pauses::resume_hint;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -104,6 +106,14 @@ impl Supervisor {
                     Problem::new(codes::FILL_GAVE_UP, format!("{MAX_UNFINISHED_FILLS} fills in a row did not finish"));
                 return Err(AttemptEnd::Unfillable(state.clone(), vec![reason]));
             }
+        }
+        let pauses = pausing::load(sql, &self.settings).await?;
+        self.recorder.status().show_pauses(&pauses);
+        if let Some((topic, pause)) = pauses.all().next() {
+            let waiting = Problem::new(codes::PAUSED, "the slot was lost, and the fill waits for the end of a pause");
+            return Err(AttemptEnd::FillPaused(
+                waiting.cause(format!("{} has paused it", pause.by.escape_debug())).hint(resume_hint(topic)),
+            ));
         }
         self.renew_unused_sink();
         self.recorder.filling("reading the outbox tables");

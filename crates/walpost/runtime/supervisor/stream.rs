@@ -1,6 +1,8 @@
 //! Runs one session on an established connection, and cleans up after it.
 
+use super::pause::PauseWatch;
 use std::time::Duration;
+use walpost_postgres::own_records::pause::Pauses;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure};
@@ -52,7 +54,7 @@ struct Stopped {
 enum OwnAction {
     /// An outbox is no longer published.
     Unpublished(Finding),
-    /// The next stream needs the other protocol, or other unlisted tables.
+    /// The next session needs the other protocol, other unlisted tables, or other pauses.
     StreamChanged,
     PartitionAttached,
     /// The relay had become a synchronous standby.
@@ -81,6 +83,8 @@ impl Supervisor {
     /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
+        let pauses = connection.pauses.clone();
+        self.session_settings.paused = pauses.paused();
         let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, attachments, .. } = connection;
         let start = beginning.position;
         let epoch = checkpoint.epoch;
@@ -90,6 +94,7 @@ impl Supervisor {
             Unlisted::new(&sql, self.configured.clone(), connection.unlisted, connection.awaited, &beginning);
         let mut session = self.new_session(beginning, &workers, &unlisted);
         self.recorder.streaming(&session);
+        self.recorder.status().show_pauses(&pauses);
         let settings = self.settings.clone();
         let status = self.recorder.status().clone();
         let last_check = self.watches.last_check();
@@ -100,7 +105,7 @@ impl Supervisor {
         let stream = Reassembled::new(stream, connection.reassembler, &sql, &switch);
         let stream =
             unlisted.watch(Replicated::new(stream, &sql, server.timeline, self.walsender.has_standbys.clone()));
-        let mut stopped = self.drive(&mut session, stream, workers, &mut horizon, checker).await;
+        let mut stopped = self.drive(&mut session, stream, workers, &mut horizon, checker, &pauses).await;
         let end = &stopped.driven.end;
         if marker.finish(&sql, end).await {
             self.milestones.is_marked = false;
@@ -117,7 +122,8 @@ impl Supervisor {
         self.report_unfinished_divergence_check(&session, start, &stopped.driven);
         let lost_sink = if end.needs_reset { self.reset_sink().await } else { None };
         // The stream also closes itself for these changes, so the stop reason does not show all of them.
-        let has_stream_changed = self.switch_protocol(&switch) || unlisted.has_changed();
+        let has_pause_changed = matches!(stopped.reason, Some(StopReason::PauseChanged));
+        let has_stream_changed = self.switch_protocol(&switch) || unlisted.has_changed() || has_pause_changed;
         let is_reopening = self.reopens_at_once(&session, start);
         if has_stream_changed || is_reopening {
             self.await_release(&sql).await;
@@ -220,8 +226,9 @@ impl Supervisor {
         workers: Workers,
         horizon: &mut HorizonKeeper<'_>,
         checker: Checker<'_>,
+        applied: &Pauses,
     ) -> Stopped {
-        let Checker { sql, status, .. } = checker;
+        let Checker { sql, settings, status, .. } = checker;
         let mut watcher = sql.watcher();
         let session_ended = async {
             let reason = watcher.ended().await.problem();
@@ -251,7 +258,8 @@ impl Supervisor {
         };
         let switch = stream.stream.stream.switch;
         let fallback_position = self.walsender.fallback_position;
-        let subjects = Subjects { checker, switch, unlisted: stream.unlisted, fallback_position };
+        let pauses = &PauseWatch { sql, settings, status, applied, walsender };
+        let subjects = Subjects { checker, switch, unlisted: stream.unlisted, fallback_position, pauses };
         let mut reason = None;
         let stop = async {
             reason = Some(self.watches.run(subjects, horizon, self.stop.clone()).await);

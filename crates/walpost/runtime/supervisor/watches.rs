@@ -1,5 +1,6 @@
 //! The checks that run beside a session, and can end it.
 
+use super::pause::PauseWatch;
 use std::sync::Arc;
 
 use walpost_core::problem::finding::Finding;
@@ -31,6 +32,8 @@ pub(super) enum StopReason {
     PartitionAttached,
     /// The relay can return to protocol 2, or the unlisted tables have changed.
     StreamOutdated,
+    /// An operator has paused or resumed something.
+    PauseChanged,
 }
 
 /// What the checks remember from one connection to the next.
@@ -51,6 +54,7 @@ pub(super) struct Subjects<'a> {
     pub(super) unlisted: &'a Unlisted<'a>,
     /// Set while the relay uses protocol 1 for a transaction.
     pub(super) fallback_position: Option<Lsn>,
+    pub(super) pauses: &'a PauseWatch<'a>,
 }
 
 impl Watches {
@@ -79,7 +83,7 @@ impl Watches {
         horizon: &mut HorizonKeeper<'_>,
         mut stop: Stop,
     ) -> StopReason {
-        let Subjects { checker, switch, unlisted, fallback_position } = subjects;
+        let Subjects { checker, switch, unlisted, fallback_position, pauses } = subjects;
         let Checker { sql, settings, attachments, status, .. } = checker;
         tokio::select! {
             () = stop.asked() => StopReason::Requested,
@@ -90,6 +94,7 @@ impl Watches {
             }
             () = switch.await_resumption(sql, settings.slot(), fallback_position) => StopReason::StreamOutdated,
             () = unlisted.changed() => StopReason::StreamOutdated,
+            () = pauses.changed() => StopReason::PauseChanged,
             never = self.maintenance.run(sql, settings, status) => match never {},
             never = horizon.run(status) => match never {},
         }

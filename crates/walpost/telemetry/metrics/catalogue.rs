@@ -17,8 +17,8 @@ use crate::telemetry::takeover::Server;
 /// The values of `wal_status`, and `missing` for a slot that does not exist.
 const WAL_STATUSES: [&str; 5] = ["reserved", "extended", "unreserved", "lost", "missing"];
 
-const STATES: [&str; 8] =
-    ["starting", "standing_by", "reconnecting", "backfilling", "filling", "streaming", "holding", "stopping"];
+const STATES: [&str; 9] =
+    ["starting", "standing_by", "reconnecting", "backfilling", "filling", "streaming", "holding", "paused", "stopping"];
 
 const RECONNECT_CAUSES: [&str; 14] = [
     "fill",
@@ -65,6 +65,14 @@ metrics! {
     Gauge "walpost_ready" [] = |facts, to| to.flag(facts.health.is_ready());
     /// 1 for the relay's current state and 0 for the others.
     Gauge "walpost_state" ["state"] = |facts, to| one_of(to, &STATES, facts.health.state);
+    /// Seconds for which an operator has paused a topic, or the whole relay if `topic` is empty. Omitted without a
+    /// pause.
+    Gauge "walpost_paused_seconds" ["topic"] = |facts, to| {
+        for (topic, pause) in facts.snapshot.pauses.all() {
+            let age = facts.wall.since(pause.start()).unwrap_or_default();
+            to.of(&[topic.unwrap_or_default()], age.as_secs_f64());
+        }
+    };
     /// 1 if the last takeover check failed for this server, otherwise 0: `postgres`, `broker` or `registry`. A standby
     /// repeats the check. An active instance stops after its first success.
     Gauge "walpost_takeover_check_failed" ["server"] = |facts, to| {
@@ -219,6 +227,12 @@ metrics! {
         let Some(dlq) = &facts.snapshot.dlq else { return };
         to.count(dlq.open);
     };
+    /// Those of them that have failed, and so wait for an operator. The others are deferred, or follow one of these.
+    Gauge "walpost_dead_letters_failed" [] = |facts, to| {
+        if facts.snapshot.dlq.is_some() {
+            to.count(facts.events().dlq.failed);
+        }
+    };
     /// The age of the oldest open dead letter, or 0 if there is none. In poll mode, it is the age of the failed row.
     Gauge "walpost_oldest_dead_letter_age_seconds" [] = |facts, to| {
         let Some(dlq) = &facts.snapshot.dlq else { return };
@@ -243,7 +257,8 @@ metrics! {
     Counter "walpost_poll_lost_leases_total" [] = |facts, to| {
         to.put_known(facts.snapshot.poll.map(|poll| number(poll.fenced_writes)));
     };
-    /// In poll mode, 1 for the session, prepared transaction or slot whose old snapshot slows each read, if there is one.
+    /// In poll mode, 1 for the session, prepared transaction or slot whose old snapshot slows each read, if there is
+    /// one.
     Gauge "walpost_poll_old_snapshot" ["holder"] = |facts, to| {
         if let Some(holder) = &facts.snapshot.old_snapshot {
             to.of(&[holder], 1.0);

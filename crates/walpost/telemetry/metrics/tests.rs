@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use walpost_postgres::own_records::pause::Pause;
 
 use walpost_core::codes;
 use walpost_core::delivery::ledger::Load;
@@ -69,6 +70,7 @@ fn full_snapshot() -> Snapshot {
         dlq_due_since: None,
     });
     snapshot.sink_outage = Some((problem("refused"), at(94)));
+    snapshot.pauses.topics.insert("billing".to_owned(), Pause { by: "ana".to_owned(), since: 0, note: None });
     snapshot.marks_unread = Some((None, at(95)));
     snapshot.totals.delivered = 17;
     snapshot.totals.undelivered = BTreeMap::from([("route", 2)]);

@@ -7,6 +7,7 @@
 //! rows untried until a probe succeeds. The producer avoids the reset if its metadata shows that the topic is closed,
 //! and then reports the record as untried.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::delivery::ledger::Item;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::deferral::Deferred;
 use crate::dlq::{Cause, DeadLetterId};
+use crate::pause;
 use crate::port::Ticket;
 use crate::record::Record;
 use crate::router::own_headers::TYPE_HEADER;
@@ -67,6 +69,21 @@ impl<P: Copy + Ord> Dispatcher<P> {
             None => {}
         }
         true
+    }
+
+    /// Defers the rows of these topics untried. Call it before the first row.
+    pub(crate) fn pause_topics(&mut self, topics: &BTreeSet<Arc<str>>) {
+        for topic in topics {
+            let deferred = Deferred::for_topic(topic, None, pause::row_reason(topic));
+            self.paused_topics.insert(Arc::clone(topic), Cause::Deferred(deferred.into()));
+        }
+    }
+
+    /// Returns the cause with which a replay stays in the DLQ, if its topic is paused.
+    pub(super) fn paused_replay(&self, ticket: Ticket, id: DeadLetterId) -> Option<Cause> {
+        let topic = &self.ledger.record(ticket)?.topic;
+        let deferred = self.paused_topics.get(topic)?;
+        Some(if self.dlq.may_defer(id) { deferred.clone() } else { Cause::Route(pause::row_reason(topic).into()) })
     }
 
     fn close_topic(&mut self, topic: Arc<str>, cause: Cause, needs_reset: bool, now: Moment) {

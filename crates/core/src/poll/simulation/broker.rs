@@ -6,6 +6,7 @@ use super::World;
 use super::table::{Defect, FLAKY_TOPIC};
 use crate::codes;
 use crate::diagnostics::failure::{Class, Failure};
+use crate::pause::Paused;
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::problem::Problem;
 use crate::record::Record;
@@ -70,6 +71,10 @@ impl Client {
     /// Returns whether a record of one of these buckets is unanswered.
     pub(super) fn has_record_of(&self, buckets: &[u8], world: &World) -> bool {
         self.queue.iter().any(|(_, record)| buckets.contains(&world.table.row_of(record).bucket()))
+    }
+
+    pub(super) fn has_paused_record(&self, paused: &Paused) -> bool {
+        self.queue.iter().any(|(_, record)| paused.everything || paused.topics.contains(&record.topic))
     }
 
     /// Sends some records of other keys than the slow one, and returns some reports.

@@ -8,13 +8,14 @@ use super::World;
 use super::broker::Client;
 use super::table::FLAKY_TOPIC;
 use crate::codes;
+use crate::pause::Paused;
 use crate::port::Delivery;
 use crate::problem::Problem;
 use crate::time::Moment;
 
 /// The result of a request, which is `None` if it failed.
 enum Response {
-    Leased(Option<Grant>),
+    Leased(Option<(Grant, Paused)>),
     Read(Option<Vec<Rows>>),
     Written(Option<Vec<u8>>),
     Swept(Option<Sweep>),
@@ -41,6 +42,8 @@ pub(super) struct Instance {
     held: Vec<Outcomes>,
     /// Whether a lookup has found the flaky topic closed, and none has found it open since.
     has_closed_topic: bool,
+    /// The pause that the last lease request has read.
+    paused: Paused,
     frozen_until: Moment,
     /// The poller's last deadline. As in the driver, the poller runs only then, or when something has happened.
     wakes_at: Moment,
@@ -60,6 +63,7 @@ impl Instance {
             responses,
             held: Vec::new(),
             has_closed_topic: false,
+            paused: Paused::default(),
             frozen_until: now,
             wakes_at: now,
         }
@@ -129,6 +133,12 @@ impl Instance {
         }
         self.wakes_at = poller.deadline(now);
         assert_eq!(poller.fatal(), None);
+        if poller.has_applied_pause() {
+            assert!(!self.client.has_paused_record(&self.paused), "a record was in flight in a confirmed pause");
+            if self.paused.everything {
+                world.note("paused relay");
+            }
+        }
         assert!(poller.status(now).pending.records <= world.settings.limits.records);
     }
 
@@ -145,7 +155,12 @@ impl Instance {
     fn respond(&mut self, response: Response, world: &mut World) {
         let now = world.now;
         match response {
-            Response::Leased(grant) => self.poller.leased(grant),
+            Response::Leased(None) => self.poller.leased(None),
+            Response::Leased(Some((grant, paused))) => {
+                self.paused.clone_from(&paused);
+                self.poller.set_pause(paused, now);
+                self.poller.leased(Some(grant));
+            }
             Response::Read(rows) => {
                 self.look_up_topic(world);
                 let server_time = Duration::from_millis(world.random.pick(&[0, 1, 20]));
@@ -186,10 +201,8 @@ impl Instance {
 
     fn execute(&mut self, request: &Request, world: &mut World) -> Response {
         match request {
-            Request::Lease(released) => {
-                Response::Leased(Some(world.table.lease(self.id, released, Duration::ZERO, world.now)))
-            }
-            Request::IdleLease(age) => Response::Leased(Some(world.table.lease(self.id, &[], *age, world.now))),
+            Request::Lease(released) => self.lease(released, Duration::ZERO, world),
+            Request::IdleLease(age) => self.lease(&[], *age, world),
             Request::Read(read) => {
                 let held: Vec<i64> = self.held.iter().flat_map(|outcomes| outcomes.sent.clone()).collect();
                 Response::Read(Some(world.table.read(read, &held, world.now)))
@@ -208,12 +221,17 @@ impl Instance {
                 Response::Written(Some(fenced))
             }
             Request::Sweep => {
-                let has_released = world.table.sweep();
+                let has_released = world.table.sweep(&self.paused, world.now);
                 let dead = world.table.dead_rows();
                 let retrying = world.table.retrying_rows();
                 Response::Swept(Some(Sweep { has_released, dead, retrying }))
             }
         }
+    }
+
+    fn lease(&self, released: &[u8], renewal_age: Duration, world: &mut World) -> Response {
+        let grant = world.table.lease(self.id, released, renewal_age, world.now);
+        Response::Leased(Some((grant, world.paused.clone())))
     }
 
     /// Writes the oldest held outcomes, because their rows are no longer locked.
@@ -240,6 +258,9 @@ fn write(outcomes: &Outcomes, world: &mut World) -> bool {
         assert!(has_cause, "row {} failed without a cause: {}", failed.id, failed.problem);
         if failed.problem.to_string().contains("dead_letter.flood_limit") {
             world.note("flood limit");
+        }
+        if failed.problem.code == codes::PAUSED {
+            world.note("paused row");
         }
         world.note(if failed.retry_after.is_some() { "retried row" } else { "dead row" });
     }

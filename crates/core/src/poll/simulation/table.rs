@@ -9,6 +9,7 @@ use super::super::{BUCKETS, Grant, Outcomes, Read, Row, Rows, Settings};
 use crate::codes;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::OnBadRow;
+use crate::pause::Paused;
 use crate::position::{Identity, NO_TIMELINE};
 use crate::problem::Problem;
 use crate::protocol::lsn::Lsn;
@@ -19,6 +20,9 @@ use crate::time::Moment;
 pub(super) const FLAKY_TOPIC: &str = "flaky";
 
 const ROW_BYTES: usize = 100;
+
+/// Only the next attempt of a paused row is further away.
+const PAUSED_BEYOND: Duration = Duration::from_hours(24);
 
 /// Why a row can never be published. It travels as the record's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -249,9 +253,17 @@ impl Table {
         true
     }
 
-    /// Releases a few rows of each key whose first blocking row is parked. Returns whether there were any.
-    pub(super) fn sweep(&mut self) -> bool {
+    /// Releases the rows of a resumed topic, and a few rows of each key whose first blocking row is parked. Returns
+    /// whether there were any.
+    pub(super) fn sweep(&mut self, paused: &Paused, now: Moment) -> bool {
         let mut has_released = false;
+        let is_paused = |row: &&mut TableRow| matches!(row.state, State::Timed(at) if at.since(now) > PAUSED_BEYOND);
+        if paused.topics.is_empty() {
+            for row in self.rows.iter_mut().filter(is_paused) {
+                (row.state, row.attempts) = (State::Ready, row.attempts - 1);
+                has_released = true;
+            }
+        }
         for (key, first) in self.blockers() {
             if self.rows[first].state == State::Parked {
                 let parked = self.rows.iter_mut().filter(|row| row.key == key && row.state == State::Parked);

@@ -1,5 +1,6 @@
 //! A session's settings, the actions that it returns, and its result.
 
+use crate::pause::Paused;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +41,8 @@ pub struct Settings {
     pub drain_timeout: Duration,
     /// If set, the session stops once it has received everything before this position.
     pub stop_at: Option<Lsn>,
+    /// What an operator has paused. A change needs a new session. Topics can be paused only if rows are deferred.
+    pub paused: Paused,
     /// If set, turns on exactly-once mode: the sink commits records and the checkpoint in one transaction, and
     /// [`Action::Commit`] replaces [`Action::Checkpoint`].
     pub transactions: Option<TransactionLimits>,
@@ -71,6 +74,7 @@ impl Default for Settings {
             silence_timeout: Duration::from_secs(60),
             drain_timeout: Duration::from_secs(10),
             stop_at: None,
+            paused: Paused::default(),
             transactions: None,
             dlq_policy: Policy::default(),
             rate_limit: RateLimit::default(),

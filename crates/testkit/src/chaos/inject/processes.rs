@@ -204,3 +204,12 @@ pub(super) fn kill_relay_and_postgres(run: &mut Run, step: &Step) -> Result<Effe
     let evidence = format!("the relay {}; postmaster {before:?}, then {after:?}", describe_exit(exit.code));
     Ok(Effect::new(exit.code.is_none() && before != after, pending, evidence))
 }
+
+pub(super) fn pause_relay(run: &mut Run, step: &Step) -> Result<Effect, Error> {
+    let pending = run.wait_for_pending_rows()?;
+    run.stage.walpost.call(&["pause"])?.assert_success();
+    let stall = observe_stall(run, step.lasts, Stops::Everything);
+    run.stage.walpost.call(&["resume"])?.assert_success();
+    let evidence = format!("{} rows committed, {} delivered", stall.committed, stall.delivered);
+    Ok(Effect::new(stall.delivered == 0, pending.max(stall.pending), evidence))
+}

@@ -22,6 +22,7 @@ faults! {
     RelayKill = "relay-kill", "kill -9 a relay, and restart it at once or after the others have taken its leases";
     RelayFreeze = "relay-freeze", "SIGSTOP a relay until the others have taken its leases, then SIGCONT";
     RelayStop = "relay-stop", "SIGTERM a relay, which must exit with code 0, then restart it";
+    RelayPause = "relay-pause", "pause the relays while they work, then resume them";
     BrokerKill = "broker-kill", "kill -9 the broker, then restart it with its data";
     BrokerFreeze = "broker-freeze", "SIGSTOP the broker, then SIGCONT";
     BrokerRestart = "broker-restart", "stop the broker cleanly, then restart it with its data";
@@ -39,6 +40,7 @@ pub(super) fn inject(run: &mut Run, step: Step<Fault>) -> Result<String, Error> 
     match step.fault {
         Fault::RelayKill | Fault::RelayFreeze | Fault::RelayStop => disturb_relay(run, step, false),
         Fault::BrokerFreezeRelayKill | Fault::BrokerFreezeRelayFreeze => disturb_relay(run, step, true),
+        Fault::RelayPause => pause(run, step),
         Fault::BrokerKill => outage(run, step, |run| run.stage.kafka.kill9()),
         Fault::BrokerFreeze => outage(run, step, |run| run.stage.kafka.sigstop()),
         Fault::BrokerRestart => outage(run, step, |run| run.stage.kafka.stop(LIMIT).map(drop)),
@@ -54,6 +56,14 @@ fn burst(run: &Run, step: Step<Fault>) -> Result<(), Error> {
     run.stage.sql(&batch("burst", BURST_ROWS))?;
     std::thread::sleep(Duration::from_millis(u64::from(step.dice / 100 % 40)));
     Ok(())
+}
+
+fn pause(run: &Run, step: Step<Fault>) -> Result<String, Error> {
+    burst(run, step)?;
+    run.stage.direct.call(&["pause"])?.assert_success();
+    sleep_for(step.lasts);
+    run.stage.direct.call(&["resume"])?.assert_success();
+    Ok("paused and resumed".to_owned())
 }
 
 /// Kills, freezes or stops one relay. With a frozen broker, that relay is certain to have rows in flight.

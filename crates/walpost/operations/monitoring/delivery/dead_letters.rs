@@ -1,6 +1,14 @@
 //! Finds the dead letters that keep events from being published, in both modes.
 
+use crate::exit::CommandError;
+use crate::operations::rows::dead_letters::{Heads, name_of};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use walpost_core::dlq::admin::Listed;
+use walpost_core::dlq::admin::TimeBound;
+use walpost_core::rows::Name;
+use walpost_core::time::Timestamp;
+use walpost_postgres::dlq::deferred::WaitingRows;
 
 use walpost_core::codes;
 use walpost_core::dlq::admin::{Affected, CauseKind, Filter, Selection, State};
@@ -70,6 +78,18 @@ impl OpenDeadLetters {
         Ok((marked > 0).then(|| Self { marked, is_changing: true, deferred, ..Self::default() }))
     }
 
+    /// Returns the topics for which rows are deferred.
+    pub(super) async fn deferred_topics(sql: &sql::Session, settings: &Settings) -> Result<Vec<Arc<str>>, SetupError> {
+        let routes = tally(sql, settings.name()).await.map_err(|error| SetupError::Dlq(error.into()))?.routes;
+        let topic = |route: &WaitingRows| Deferred::from_stored(route.reason.as_deref()?)?.problem().topic;
+        Ok(routes.iter().filter_map(topic).collect())
+    }
+
+    /// Returns these dead letters, each with the ID of its event.
+    pub(crate) fn of(entries: BTreeMap<i64, Option<String>>) -> Self {
+        Self { count: entries.len() as u64, first: entries.into_iter().take(NAMED.into()).collect(), ..Self::default() }
+    }
+
     async fn count(open: &mut Option<AnyDlqAdmin>, settings: &Settings) -> Result<Self, SetupError> {
         if !settings.dead_letter().is_used() {
             return Ok(Self::default());
@@ -108,6 +128,43 @@ impl OpenDeadLetters {
         };
         Some(Problem::new(codes::DEAD_LETTERS_OPEN, what))
     }
+}
+
+pub(super) async fn undecided_rows(
+    sql: &sql::Session,
+    table: &PolledTable,
+    until: Option<Timestamp>,
+) -> Result<BTreeMap<i64, Option<String>>, SetupError> {
+    if until.is_some() && !table.has_time() {
+        let problem = Problem::new(codes::TIME_COLUMN_NEEDED, "ignoring dead letters by their age needs a time column");
+        return Err(CommandError::usage(problem.hint("set outbox.time_column")).into());
+    }
+    let rows = table
+        .without_retrying()
+        .blocking(sql, &Filter { until: until.map(TimeBound::At), ..Filter::default() })
+        .await?;
+    Ok(rows.into_iter().map(|row| (row.id, row.event_id)).collect())
+}
+
+pub(super) async fn undecided_entries(
+    settings: &Settings,
+    until: Option<Timestamp>,
+) -> Result<BTreeMap<i64, Option<String>>, SetupError> {
+    let mut entries = BTreeMap::new();
+    if !settings.dead_letter().is_used() {
+        return Ok(entries);
+    }
+    let admin = AnyDlqAdmin::open(settings).await?;
+    let mut heads = Heads::default();
+    let add = |mut entry: Listed| {
+        heads.pass_on_reason(&mut entry);
+        if matches!(name_of(&entry), Name::Failed | Name::Parked) {
+            entries.insert(entry.id, entry.event_id);
+        }
+    };
+    admin.visit(&Filter { until: until.map(TimeBound::At), ..with_states(&State::OPEN) }, add).await?;
+    entries.extend(admin.unreadable().iter().map(|entry| (entry.id, None)));
+    Ok(entries)
 }
 
 fn with_states(states: &[State]) -> Filter {
