@@ -71,6 +71,7 @@ fn every_finding_of_the_relay_is_passing_or_lasting() {
         "operations/checking/trial/",
         // Its `error` is that of a row.
         "router/column.rs",
+        "set_up/access/grantee.rs",
         "set_up/review.rs",
         "set_up/plan/privileges.rs",
         "set_up/plan/publications.rs",

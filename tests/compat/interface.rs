@@ -172,7 +172,11 @@ fn removed_names() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for rest in changelog.split("\n### Removed\n").skip(1) {
         let section = rest.split("\n#").next().unwrap();
-        names.extend(section.split('`').skip(1).step_by(2).map(str::to_owned));
+        let quoted = Vec::from_iter(section.split('`').skip(1).step_by(2));
+        names.extend(quoted.iter().map(|name| (*name).to_owned()));
+        // A key is followed by its section, as in "`constant_headers` of `[[outbox]]`".
+        let keys = quoted.windows(2).filter(|pair| pair[1].starts_with('['));
+        names.extend(keys.map(|pair| format!("{}.{}", pair[1].trim_matches(['[', ']']), pair[0])));
     }
     names
 }

@@ -22,7 +22,7 @@ fn example_configuration_is_valid() {
 
 #[test]
 fn unit_restarts_unless_an_operator_must_act() {
-    let not_failures_of_run = [Exit::Success, Exit::Findings, Exit::Unwell];
+    let not_failures_of_run = [Exit::Success, Exit::Findings, Exit::Unwell, Exit::Paused];
     let temporary =
         [Exit::Unexpected, Exit::OutputClosed, Exit::ForcedStop, Exit::Unreachable, Exit::SlotBusy, Exit::InRecovery];
     let permanent = Exit::ALL.iter().filter(|exit| !not_failures_of_run.contains(exit) && !temporary.contains(exit));

@@ -230,3 +230,29 @@ fn dropped_triggers_are_added_again() {
     assert!(!says(&call_as(&shop, Role::Owner, REPAIR), "already set up"));
     assert_eq!(shop.value(TRIGGERS).unwrap(), "3");
 }
+
+#[test]
+fn role_with_which_no_relay_can_start_is_not_called_set_up() {
+    let shop = set_up(Mode::Poll);
+    for (damage, code) in [
+        ("ALTER TABLE outbox ENABLE ROW LEVEL SECURITY", "[outbox_update_denied]"),
+        ("ALTER ROLE walpost NOLOGIN", "[role_cannot_log_in]"),
+    ] {
+        shop.sql(Role::Administrator, damage).unwrap();
+        let warned = call_as(&shop, Role::Owner, REPAIR);
+        assert!(says(&warned, &format!("warning: {code}")) && !says(&warned, "already set up"), "{warned:?}");
+        shop.sql(Role::Administrator, "ALTER ROLE walpost LOGIN BYPASSRLS").unwrap();
+        call_as(&shop, Role::Owner, REPAIR).assert_said(0, &["already set up"]);
+    }
+}
+
+#[test]
+fn restore_without_its_last_section_is_refused() {
+    for mode in MODES {
+        let shop = set_up(mode);
+        shop.sql(Role::Administrator, "ALTER TABLE walpost.publisher DROP CONSTRAINT publisher_pkey").unwrap();
+        for ended in [call_as(&shop, Role::Owner, REPAIR), call(&shop, "check")] {
+            assert!(says(&ended, "error: [restore_unfinished]") && !says(&ended, "already set up"), "{ended:?}");
+        }
+    }
+}

@@ -75,7 +75,7 @@ pub(crate) async fn init(settings: Settings, extras: Extras, is_dry_run: bool) -
 enum Run {
     Dry,
     Plain,
-    /// `--grant-to` has already changed something.
+    /// `--grant-to` has already changed something, or has warned about its role.
     AfterRepair,
 }
 

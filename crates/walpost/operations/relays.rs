@@ -15,7 +15,9 @@ use walpost_postgres::set_up::Caller;
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
 use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::backends::factory;
 use crate::config::description::Description;
+use crate::config::settings::Store;
 use crate::config::{self, Environment as _, Process, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
@@ -168,7 +170,7 @@ pub(crate) async fn missing(sql: &sql::Session, settings: &Settings) -> Result<O
         return Ok(None);
     }
     let relays = all(sql).await?;
-    if relays.iter().any(|relay| relay.source == source(settings)) {
+    if relays.iter().any(|relay| relay.source == source(settings)) || may_have_checkpoint(settings).await {
         return Ok(None);
     }
     let what = format!("the relay {:?} ({}) was never set up in this database", settings.name(), source(settings));
@@ -184,6 +186,18 @@ pub(crate) async fn missing(sql: &sql::Session, settings: &Settings) -> Result<O
                           run: ",
     );
     Ok(Some((problem.cause(format!("the database has {}", list(&relays))).hint(hint.walpost("init")), true)))
+}
+
+/// A relay whose slot is lost or renamed may be known only by its checkpoint.
+async fn may_have_checkpoint(settings: &Settings) -> bool {
+    if settings.is_polling() {
+        return false;
+    }
+    match factory::store(settings).peek().await {
+        Ok((stored, _)) => stored.is_some(),
+        // A database without any relay has no checkpoint table.
+        Err(_) => settings.checkpoint().store() != &Store::Postgres,
+    }
 }
 
 /// Fails if the file's relay was never set up, so that a command does not answer for a relay that does not exist.

@@ -62,10 +62,12 @@ impl DlqMeasurement {
         }
         // Until the next query, rows that may leave by themselves must not look as if they need a decision.
         let others = open.saturating_sub(failed);
-        let known_as_parked = queried.filter(|_| failed > 0).map_or(0, |queried| queried.counts.parked);
-        let may_be_deferred = can_defer && (failed == 0 || queried.is_some_and(|queried| queried.counts.deferred > 0));
-        let parked = if may_be_deferred { known_as_parked.min(others) } else { others };
-        DlqCounts { failed, parked, deferred: others - parked, ..DlqCounts::default() }
+        // Without a failed entry, only those are parked that an operator has unmarked.
+        let known = queried.filter(|queried| failed > 0 || queried.failed == 0).map(|queried| queried.counts);
+        let may_leave = failed == 0 || known.is_some_and(|known| known.deferred + known.replaying > 0);
+        let parked = if may_leave { known.map_or(0, |known| known.parked).min(others) } else { others };
+        let (deferred, replaying) = if can_defer { (others - parked, 0) } else { (0, others - parked) };
+        DlqCounts { failed, parked, deferred, replaying, dropping: 0 }
     }
 }
 
@@ -195,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn new_entries_count_as_deferred_unless_an_event_has_failed() {
+    fn new_entries_need_no_decision_unless_an_event_has_failed() {
         let counts = |failed, parked, deferred| DlqCounts { failed, parked, deferred, ..DlqCounts::default() };
         let queried = Some(QueriedCounts { counts: counts(1, 1, 2), open: 4, failed: 1 });
         for (open, failed, can_defer, queried, expected) in [
@@ -203,7 +205,8 @@ mod tests {
             (9, 1, true, queried, counts(1, 1, 7)),
             (5, 0, true, None, counts(0, 0, 5)),
             (5, 1, true, None, counts(1, 4, 0)),
-            (5, 0, false, None, counts(0, 5, 0)),
+            (5, 0, false, None, DlqCounts { replaying: 5, ..counts(0, 0, 0) }),
+            (3, 0, false, queried, DlqCounts { replaying: 3, ..counts(0, 0, 0) }),
         ] {
             assert_eq!(DlqMeasurement { open, failed, can_defer, queried }.counts(), expected);
         }

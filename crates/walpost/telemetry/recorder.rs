@@ -39,6 +39,8 @@ pub(crate) struct Recorder {
     stream: Option<StreamSnapshot>,
     /// The number of delivered records at the last copy.
     delivered_before: u64,
+    /// The poller's count of the attempts that a closed topic has failed, at the last copy.
+    failed_unsent_before: u64,
     copied_at: Option<Moment>,
     /// Whether the shared status has the last iteration.
     is_copied: bool,
@@ -68,6 +70,7 @@ impl Recorder {
             past_traffic: Traffic::default(),
             stream: None,
             delivered_before: 0,
+            failed_unsent_before: 0,
             copied_at: None,
             is_copied: true,
             traffic_copied_at: None,

@@ -158,6 +158,9 @@ fn topic_is_missing(mut site: Site) {
     let expected = Expected { causes, remote: causes, hint: "kafka-topics.sh", alert: waiting_alert(&site) };
     let status = site.assert_shown(&expected);
     assert!(status.says("2 events waiting"), "{status}");
+    if site.mode == Mode::Poll {
+        site.wait_for("the counted retries", || site.metric("walpost_retries_total") >= 3.0);
+    }
     site.create_topic("refund");
     site.assert_ended(&expected);
 }

@@ -151,5 +151,9 @@ section! {
         "The relay's role owns a function that the application runs. Run the printed SQL.";
     FUNCTION_EXPOSED = "function_exposed" (Lasting):
         "Every role may run a function of walpost as its owner, as after a restore. Run `walpost init` as that owner.";
+    RESTORE_UNFINISHED = "restore_unfinished" (Lasting):
+        "walpost's tables have no primary keys. Finish the restore with `pg_restore --section=post-data`.";
+    ROLE_CANNOT_LOG_IN = "role_cannot_log_in":
+        "Neither the role named by `--grant-to` nor a member of it can log in. Give it `LOGIN`.";
     ROLE_MISSING = "role_missing": "The role named by `--grant-to` does not exist. Create it.";
 }

@@ -89,6 +89,8 @@ pub struct Status {
     pub breaker: Breaker,
     /// How long records have waited for the rate limit.
     pub rate_limited: Duration,
+    /// How many attempts have failed before they reached the sink, because the topic was closed.
+    pub failed_unsent: u64,
 }
 
 /// The state machine of one polling instance. See the [module documentation](super).
@@ -415,7 +417,8 @@ impl Poller {
         };
         let in_flight = self.publisher.in_flight;
         let rate_limited = self.publisher.throttle.waited();
-        Status { leases: self.leases.count(now), pending, in_flight, outage, breaker, rate_limited }
+        let failed_unsent = self.publisher.failed_unsent;
+        Status { leases: self.leases.count(now), pending, in_flight, outage, breaker, rate_limited, failed_unsent }
     }
 
     fn abandon_expired(&mut self, now: Moment) {

@@ -130,6 +130,8 @@ pub(super) struct Publisher {
     /// Whether a row or a topic explains the current reset, so that no backoff is needed.
     is_explained: bool,
     closed: ClosedRoutes,
+    /// The number of rows that have failed without being sent, because their topic was closed.
+    pub(super) failed_unsent: u64,
     pub(super) paused_topics: BTreeSet<Arc<str>>,
     backoff: Backoff,
     seed: u64,
@@ -151,6 +153,7 @@ impl Publisher {
             new_suspects: Vec::new(),
             is_explained: false,
             closed: ClosedRoutes::default(),
+            failed_unsent: 0,
             paused_topics: BTreeSet::new(),
             backoff: Backoff::new(settings.retry_initial, settings.retry_ceiling, seed),
             seed,
@@ -280,6 +283,7 @@ impl Publisher {
         }
         let is_final = is_certain && is_last_attempt(row, &self.settings) && topic.is_confirmed;
         let problem = topic.problem.clone();
+        self.failed_unsent += 1;
         self.fail(position, problem, is_final);
         true
     }

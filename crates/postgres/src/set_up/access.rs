@@ -1,6 +1,7 @@
 //! Finds out who can read the relay's tables.
 
 pub mod foreign_code;
+pub mod grantee;
 pub mod open_functions;
 pub mod owning_relay;
 pub mod web_roles;

@@ -1,6 +1,7 @@
 //! Repairs the relay's tables and grants for `walpost init --grant-to`, and says whether anything was missing.
 
 use walpost_postgres::client::sql;
+use walpost_postgres::set_up::access::grantee;
 use walpost_postgres::set_up::{self, Caller, Facts, Plan};
 
 use super::Run;
@@ -8,6 +9,7 @@ use super::summary::Summary;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::operations::error::{SetupError, refuse_errors};
+use crate::operations::setting_up::polled::Polled;
 use crate::operations::setting_up::support;
 use crate::operations::setting_up::wanted::{self, Extras};
 use crate::output;
@@ -27,7 +29,10 @@ pub(super) async fn tables_and_grants(settings: &Settings, extras: &Extras) -> R
         report!("Granted the missing privileges to the role {role:?}");
     }
     refuse_errors(&plan.missing_privileges)?;
-    Ok(if plan.changes_anything() { Run::AfterRepair } else { Run::Plain })
+    let polled = Polled::of(settings).map(|polled| &polled.outbox.table);
+    let obstacle = grantee::obstacle(&sql, role, polled).await?;
+    problems::print(obstacle.as_slice(), "warning", output::report_problem);
+    Ok(if plan.changes_anything() || obstacle.is_some() { Run::AfterRepair } else { Run::Plain })
 }
 
 /// Says that the database is already set up, unless the command changes something, or leaves something missing or

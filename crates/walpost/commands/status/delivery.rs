@@ -1,5 +1,6 @@
 //! Decides from the database whether events flow, for a `walpost status` that has no answer from the relay.
 
+use crate::config::settings::Sink;
 use std::time::Duration;
 
 use serde::{Serialize, Serializer};
@@ -16,7 +17,8 @@ use crate::checks::dlq::DlqStatus;
 use crate::exit::CommandError;
 use crate::operations::monitoring::delivery::{Look, Unsettled, Watch, no_relay};
 
-/// Delivery is stalled if the oldest unsettled event is older than `MAX_AGE`, and nothing advances within `WATCH_TIME`.
+/// Delivery is stalled if the oldest unsettled event is older than `MAX_AGE`, and nothing advances within `WATCH_TIME`,
+/// or within the time that the destination may take to answer.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(30);
 const WATCH_TIME: Duration = Duration::from_secs(5);
 
@@ -110,34 +112,38 @@ pub(super) async fn judge(context: &Context, source: Source<'_>, problems: &Prob
             // A settled event stays in the slot until the next checkpoint.
             let usual_age = MAX_AGE.max(2 * settings.session().feedback.checkpoint_interval);
             let max_age = if has_problem { Duration::ZERO } else { usual_age };
-            watch_slot(watch, max_age, has_marks && context.observer().is_none()).await
+            // Kafka answers at once or not at all, but another destination may use all its time for each request.
+            let is_slow_allowed = !has_problem && matches!(settings.sink(), Sink::Destination(_));
+            let patience = if is_slow_allowed { WATCH_TIME.max(settings.sink_timeout()) } else { WATCH_TIME };
+            watch_slot(watch, max_age, patience, has_marks && context.observer().is_none()).await
         }
     }
 }
 
-async fn watch_slot(mut watch: Watch, max_age: Duration, has_marks: bool) -> Delivery {
+async fn watch_slot(mut watch: Watch, max_age: Duration, patience: Duration, has_marks: bool) -> Delivery {
     let mut deadline = None;
     loop {
-        let is_last = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        let watched = deadline.is_some_and(|deadline| Instant::now() >= deadline).then_some(patience);
         let look =
             if has_marks { watch.look_with_marks(None).await.map(|(look, _)| look) } else { watch.look(None).await };
         match look {
             Ok(look) => {
-                if let Some(delivery) = conclude(look, max_age, is_last) {
+                if let Some(delivery) = conclude(look, max_age, watched) {
                     return delivery;
                 }
             }
             Err(error) => return Delivery::new(State::Unknown, CommandError::from(error).to_line()),
         }
-        deadline.get_or_insert_with(|| Instant::now() + WATCH_TIME);
+        deadline.get_or_insert_with(|| Instant::now() + patience);
         watch.pause().await;
     }
 }
 
-/// Returns `None` if a further look may show progress.
-fn conclude(look: Look, max_age: Duration, is_last: bool) -> Option<Delivery> {
+/// Returns `None` if a further look may show progress. The last look comes with the time that was spent watching.
+fn conclude(look: Look, max_age: Duration, watched: Option<Duration>) -> Option<Delivery> {
     let Some(oldest) = look.oldest else { return Some(Delivery::new(State::Idle, "no event is waiting")) };
-    let still = oldest.to_line().text(format!(", and nothing has advanced in {} s", WATCH_TIME.as_secs()));
+    let seconds = watched.unwrap_or_default().as_secs();
+    let still = oldest.to_line().text(format!(", and nothing has advanced in {seconds} s"));
     Some(match oldest {
         Unsettled::Backfill if look.has_advanced => Delivery::new(State::Flowing, "a backfill is moving"),
         _ if look.has_advanced => {
@@ -149,7 +155,7 @@ fn conclude(look: Look, max_age: Duration, is_last: bool) -> Option<Delivery> {
         Unsettled::Deferred(deferred) if deferred.is_paused() => {
             Delivery::new(State::Flowing, "only paused topics wait")
         }
-        _ if !is_last => return None,
+        _ if watched.is_none() => return None,
         Unsettled::Event { hides_progress: true, .. } => Delivery::new(
             State::Unknown,
             format!("{oldest}, in a large transaction whose progress this relay does not record"),

@@ -19,7 +19,8 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
     let wanted = wanted::in_own_schema(settings);
     let facts = Facts::read(sql, &wanted).await?;
     let unusable = set_up::plan(&wanted, &facts).unusable_tables;
-    let mut findings = Vec::new();
+    // In poll mode, the check of the table reports the errors of the plan.
+    let mut findings = Vec::from_iter(facts.unfinished_restore().filter(|_| !settings.is_polling()));
     if wanted.reads_json && !settings.is_polling() && !facts.has_functions(Functions::Json) {
         let message = "the function is missing, so fills, backfills and prunes may fail";
         findings.push(Finding::warning(codes::JSON_FUNCTION_MISSING, "walpost.json_text", message, remedy(sql).await?));

@@ -13,7 +13,7 @@ use walpost_core::wal::session::{Counters, View};
 use walpost_core::wal::traffic::Traffic;
 use walpost_postgres::poll::Sweep;
 
-use super::{Recorder, next_snapshot};
+use super::{Recorder, class_label, next_snapshot};
 use crate::telemetry::server::wall_clock;
 use crate::telemetry::status::{DlqSnapshot, Phase, PollSnapshot};
 
@@ -82,6 +82,9 @@ impl Recorder {
         let status = poller.status(now);
         self.totals.counters = Counters { failed: report.dead_rows, parked: report.parked_rows, ..Counters::default() };
         self.totals.reconnects.insert("postgres", report.failed_statements);
+        let counted = std::mem::replace(&mut self.failed_unsent_before, status.failed_unsent);
+        *self.totals.undelivered.entry(class_label(Class::Route)).or_default() +=
+            status.failed_unsent.saturating_sub(counted);
         let has_acknowledged =
             std::mem::replace(&mut self.delivered_before, self.totals.delivered) != self.totals.delivered;
         let retrying_rows = report.sweep.map(|sweep| sweep.retrying);

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio_postgres::Row;
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
 
+use super::Facts;
 use super::owners::name_arrays;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
@@ -18,7 +21,7 @@ const SCHEMA: &str = "
 WITH schema AS (
     SELECT oid FROM pg_namespace WHERE nspname = 'walpost'
 ), relations AS (
-    SELECT oid, relname::text AS name, relowner, relnamespace FROM pg_class
+    SELECT oid, relname::text AS name, relkind, relowner, relnamespace FROM pg_class
     WHERE relname = ANY ($1::text[]::name[]) AND relnamespace = (SELECT oid FROM schema)
 ), functions AS (
     SELECT DISTINCT ON (proname) proname::text AS name, proowner FROM pg_proc
@@ -34,6 +37,8 @@ SELECT current_setting('server_version_num')::int AS version,
                  AND has_table_privilege(oid, 'SELECT') AND has_table_privilege(oid, 'INSERT')
                  AND has_table_privilege(oid, 'UPDATE') AND has_table_privilege(oid, 'DELETE')) AS usable,
        ARRAY(SELECT name FROM relations WHERE pg_has_role(relowner, 'USAGE')) AS owned,
+       ARRAY(SELECT name FROM relations WHERE relkind = 'r'
+                 AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = relations.oid AND indisprimary)) AS keyless,
        ARRAY(SELECT attname::text FROM relations JOIN pg_attribute ON attrelid = relations.oid
              WHERE name = ANY ($3::text[]) AND attnum > 0 AND NOT attisdropped) AS columns,
        ARRAY(SELECT name FROM functions ORDER BY name) AS functions,
@@ -81,6 +86,8 @@ pub(crate) struct Schema {
     usable: BTreeSet<String>,
     /// The tables that the role may alter.
     owned: BTreeSet<String>,
+    /// The tables that have lost their primary key.
+    pub(crate) keyless: BTreeSet<String>,
     /// The columns of the tables that have an [`Upgrade`].
     pub(crate) columns: BTreeSet<String>,
     functions: BTreeMap<String, Function>,
@@ -112,6 +119,7 @@ impl Schema {
             relations: names(&row, "relations")?,
             usable: names(&row, "usable")?,
             owned: names(&row, "owned")?,
+            keyless: names(&row, "keyless")?,
             columns: names(&row, "columns")?,
             functions: functions_of(&row)?,
         };
@@ -199,5 +207,19 @@ impl Relays {
             relays.owning_relay = session.query_values(OWNING_RELAY, &[&schemas, &names]).await?.pop();
         }
         Ok(relays)
+    }
+}
+
+impl Facts {
+    /// Returns an error if the relay's tables lack their keys, which a dump creates after it has loaded all rows.
+    #[must_use]
+    pub fn unfinished_restore(&self) -> Option<Finding> {
+        let first = self.schema.keyless.first()?;
+        let message = match self.schema.keyless.len() {
+            1 => format!("the table walpost.{first} has no primary key"),
+            _ => format!("walpost.{first} and other tables have no primary key"),
+        };
+        let hint = "if a restore has ended early, finish it with pg_restore --section=post-data";
+        Some(Finding::error(codes::RESTORE_UNFINISHED, "schema walpost", message, hint))
     }
 }

@@ -31,6 +31,7 @@ impl Planner<'_> {
     }
 
     pub(super) fn relay_tables(&mut self) {
+        self.plan.findings.extend(self.facts.unfinished_restore());
         for &(table, need) in &self.wanted.tables {
             if self.is_to_be_created(table, need) {
                 self.create_relay_table(table, need);
