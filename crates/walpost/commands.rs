@@ -67,7 +67,7 @@ pub(crate) use pause::{Pausing, pause, resume};
 pub(crate) use prune::{Prune, prune};
 pub(crate) use reconcile::{Reconcile, reconcile};
 pub(crate) use remove::{Remove, remove};
-pub(crate) use repair::{RecoveryOption, Repair, accept_deletes, repair};
+pub(crate) use repair::{RecoveryOption, Repair, accept_deletes, repair, restore};
 pub(crate) use replay::{Replay, Request as ReplayRequest, replay};
 pub(crate) use run::{drain, run};
 #[cfg(feature = "kafka")]

@@ -7,6 +7,7 @@
 //!
 //! This module opens no connections. `walpost check` runs the checks that need a server.
 
+mod body;
 mod characters;
 mod constant_headers;
 pub(crate) mod contract_files;
@@ -28,7 +29,6 @@ pub(crate) mod settings;
 pub(crate) mod show;
 pub(crate) mod spelling;
 pub(crate) mod table_name;
-mod template;
 mod time_format;
 pub(crate) mod time_zone;
 mod value;

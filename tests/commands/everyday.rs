@@ -9,6 +9,7 @@ mod on_call;
 mod pausing;
 mod removal;
 mod setup;
+mod templates;
 mod terminal;
 
 use std::fs;

@@ -48,7 +48,14 @@ fn fill_after_dropped_slot_duplicates_only_rows_in_margin() {
     let report = rig.call(&["repair"]);
     report.assert_said(
         21,
-        &["slot-missing", "gap:", "30 … public.outbox", "repair --fill", wording::REPAIR_LOSES, "[slot_missing]"],
+        &[
+            "state: … slot_missing",
+            "gap:",
+            "30 … public.outbox",
+            "repair --fill",
+            wording::REPAIR_LOSES,
+            "[slot_missing]",
+        ],
     );
     let preview = rig.call(&["repair", "--fill"]);
     preview.assert_said(0, &["30 rows", "first id", wording::REPAIR_PREVIEW]);
@@ -134,7 +141,7 @@ fn fills_gap_of_invalidated_slot() {
         rig.sql("CHECKPOINT");
         rig.slot("wal_status") == "lost"
     });
-    rig.call(&["repair"]).assert_said(23, &["slot-lost", "repair --fill", "[slot_lost]"]);
+    rig.call(&["repair"]).assert_said(23, &["state: … slot_lost", "repair --fill", "[slot_lost]"]);
     rig.call(&["init"]).assert_said(4, &["walpost repair"]);
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(20)]);
     assert_complete(&rig);
@@ -148,9 +155,10 @@ fn manually_advanced_slot_can_be_filled_or_adopted() {
     let name = rig.database.name();
     rig.insert("lost", 0, 10);
     rig.sql(&format!("SELECT pg_replication_slot_advance('{name}', pg_current_wal_flush_lsn())"));
-    rig.call(&["repair"]).assert_said(24, &["slot-ahead", "repair --adopt-slot --yes", wording::REPAIR_LOSES_RANGE]);
+    rig.call(&["repair"])
+        .assert_said(24, &["state: … slot_ahead", "repair --adopt-slot --yes", wording::REPAIR_LOSES_RANGE]);
     rig.call(&["repair", "--adopt-slot"]).assert_said(0, &[wording::REPAIR_LOSES, wording::REPAIR_PREVIEW]);
-    rig.call(&["repair"]).assert_said(24, &["slot-ahead"]);
+    rig.call(&["repair"]).assert_said(24, &["state: … slot_ahead"]);
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(20)]);
     assert_complete(&rig);
 }
@@ -173,7 +181,7 @@ fn refuses_busy_slot_and_names_its_process() {
     let rig = Rig::ready("held", &["public.outbox"]);
     let relay = rig.start_streaming();
     let holder = format!("process {}", rig.walsender().unwrap());
-    rig.call(&["repair"]).assert_said(22, &["slot-busy", &holder]);
+    rig.call(&["repair"]).assert_said(22, &["state: … slot_busy", &holder]);
     for option in [
         &["repair", "--fill", "--since", "2026-01-01T00:00:00Z", "--yes"] as &[_],
         &["repair", "--adopt-slot", "--yes"],
@@ -206,7 +214,7 @@ fn killed_fill_blocks_relay_and_restarts_from_same_time() {
     });
     rig.start().wait(LIMIT).unwrap().assert_said(24, &["[slot_ahead]", "walpost repair"]);
     rig.sql("DELETE FROM outbox WHERE aggregatetype = 'nowhere'");
-    rig.call(&["repair"]).assert_said(24, &["slot-ahead", "2010 rows … public.outbox"]);
+    rig.call(&["repair"]).assert_said(24, &["state: … slot_ahead", "2010 rows … public.outbox"]);
     let filled = rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"]);
     filled.assert_said(0, &[&wording::published(2010)]);
     assert_complete(&rig);
@@ -230,7 +238,7 @@ fn interrupted_fill_keeps_checkpoint() {
         .unwrap()
         .assert_said(9, &["[fill_interrupted]", wording::FILL_CHECKPOINT_KEPT, wording::FILL_RETRY]);
     assert_eq!(rig.value("SELECT position FROM walpost.checkpoint"), before);
-    rig.call(&["repair"]).assert_said(24, &["slot-ahead", "21 rows"]);
+    rig.call(&["repair"]).assert_said(24, &["state: … slot_ahead", "21 rows"]);
 }
 
 #[test]

@@ -473,8 +473,10 @@ fn assert_refused_until_adopted(rig: &Rig, from: i64) {
     rig.call(&["check"]).assert_said(5, &["[checkpoint_missing]", "adopt-slot"]);
     rig.call(&["status"]).assert_said(10, &["[checkpoint_missing]", "adopt-slot"]);
     let option = "repair --adopt-slot --yes";
-    rig.call(&["repair"])
-        .assert_said(36, &["checkpoint-missing", option, wording::REPAIR_LOSSLESS, wording::REPAIR_DUPLICATES]);
+    rig.call(&["repair"]).assert_said(
+        36,
+        &["state: … checkpoint_missing", option, wording::REPAIR_LOSSLESS, wording::REPAIR_DUPLICATES],
+    );
     rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = rig.start_streaming();
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();

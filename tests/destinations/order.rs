@@ -58,10 +58,22 @@ fn shop(mode: &str) -> Shop {
 
 #[test]
 fn events_that_are_routed_by_their_type_wait_for_a_retry_and_a_dead_letter() {
+    assert_key_waits_in_all_topics(|receiver, shop| receiver.configure(shop, &[BY_TYPE], None));
+}
+
+#[test]
+fn events_whose_topic_joins_columns_wait_for_a_retry_and_a_dead_letter() {
+    assert_key_waits_in_all_topics(|receiver, shop| {
+        receiver.configure(shop, &[], None);
+        shop.rig.configure(|config| config.outbox_key("topic", "'{route}.{event_type}'"));
+    });
+}
+
+fn assert_key_waits_in_all_topics(configure: fn(&Receiver, &mut Shop)) {
     for mode in MODES {
         let receiver = Receiver::start(503);
         let mut shop = shop(mode);
-        receiver.configure(&mut shop, &[BY_TYPE], None);
+        configure(&receiver, &mut shop);
         let _relay = shop.rig.start();
         for (key, kind) in [("k", "APlaced"), ("k", "BPaid"), ("other", "BPaid")] {
             shop.write_typed(key, kind);

@@ -270,3 +270,23 @@ fn topic_that_refuses_all_events_without_a_key_gets_each_only_a_few_times() {
     let refused = server.state().refused_messages;
     assert!(refused < 90 * 10, "{refused}");
 }
+
+#[test]
+fn events_wait_while_their_topic_refuses_every_message() {
+    let deleted_schema = json!({ "schemaSettings": { "schema": "_deleted-schema_" } });
+    let other_region = json!({ "messageStoragePolicy": { "allowedPersistenceRegions": ["europe-west3"] } });
+    for (mode, (broken, cause)) in
+        MODES.into_iter().zip([(other_region, "europe-west3"), (deleted_schema, "was deleted")])
+    {
+        let server = PubSub::start().unwrap();
+        let mut shop = Shop::open(mode, &server, server.port());
+        server.state().topics.insert(TOPIC.to_owned(), broken);
+        shop.write(20, "n");
+        assert!(shop.call("check").output.says(cause), "{mode}");
+        let relay = shop.rig.start();
+        relay.wait_for_log("[destination_route_closed]", LIMIT).unwrap();
+        server.state().topics.insert(TOPIC.to_owned(), json!({}));
+        shop.expect(&server, 20);
+        shop.call("wait").assert_success();
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use walpost_testkit::relay::toml_string;
+use walpost_testkit::relay::{Walpost, toml_string};
 use walpost_testkit::servers::{PgBouncer, shared_kafka, shared_postgres};
 
 use crate::support::polled_table::open_table;
@@ -108,15 +108,18 @@ fn partitions_are_indexed_concurrently_and_an_interrupted_init_resumes() {
 #[test]
 fn index_build_ignores_the_timeouts_of_the_database_and_gives_way_to_a_migration() {
     let pooler = PgBouncer::start(shared_postgres()).unwrap();
-    let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_timeout", &[]);
+    let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_timeout", &[]);
     let name = rig.database.name().to_owned();
-    rig.set("source", "url", &toml_string(&pooler.url(&name)));
+    let through_pooler = rig.config.clone().set("source", "url", &toml_string(&pooler.url(&name)));
+    let pooled = Walpost::new(rig.walpost.program(), &through_pooler).unwrap();
     rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}, {STATE})"));
     // A concurrent build waits for every older snapshot.
     let init = while_locked(&rig.database, "SELECT 1", || {
         rig.sql(&format!(
             "ALTER DATABASE {name} SET statement_timeout = 1000; ALTER DATABASE {name} SET lock_timeout = 200"
         ));
+        // A pooler could pass a setting on to the application, so the timeouts apply there.
+        pooled.call(&["init"]).unwrap().assert_said(4, &["direct URL"]);
         let init = rig.walpost.begin(&["init"]).unwrap();
         wait_for_waiting(&rig, "INDEX CONCURRENTLY");
         sleep_for(Duration::from_millis(1200));

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use walpost_testkit::ordinary::{Mode, Ordinary, Role};
 use walpost_testkit::relay::{Ended, Says as _, toml_string};
+use walpost_testkit::servers::Stop;
 
 use super::short_migration::{DOWN, MODES, UP, assert_published, call, empty, migrate, write};
 use crate::support::manual::{blocks, read};
@@ -207,12 +208,9 @@ fn a_backup_works_or_is_warned_about_and_restores_without_a_superuser() {
         let owner = shop.url(Role::Owner);
         let restore = ["--no-owner", "--no-privileges", "--single-transaction", "-d", &owner, "shop.dump"];
         run_program(&shop, "pg_restore", &restore).unwrap();
-        let repaired = call_as(&shop, Role::Owner, "init --grant-to walpost");
+        call_as(&shop, Role::Owner, "repair --restored --grant-to walpost --yes").assert_success();
         if mode == Mode::Wal {
-            repaired.assert_said(4, &["walpost repair"]);
-            call(&shop, "repair --fill --yes").assert_success();
-        } else {
-            repaired.assert_success();
+            call(&shop, "repair --restored --yes").assert_success();
         }
         assert!(!says(&call(&shop, "check"), "[function_exposed]"));
         call(&shop, "run --drain").assert_success();
@@ -307,4 +305,75 @@ fn a_new_owner_that_cannot_dump_the_relays_tables_gets_only_a_note() {
     shop.sql(Role::Administrator, "CREATE ROLE heir; ALTER DATABASE shop OWNER TO heir").unwrap();
     shop.sql(Role::Administrator, "ALTER SCHEMA walpost OWNER TO heir").unwrap();
     call(&shop, "check").assert_said(0, &["note: [backup_lacks_access] role heir"]);
+}
+
+#[test]
+fn dump_in_another_database_resumes_under_a_new_role_without_its_history() {
+    let mut shop = empty(Mode::Wal);
+    shop.sql(Role::Administrator, "ALTER SYSTEM SET track_commit_timestamp = on").unwrap();
+    shop.postgres.restart(Stop::Fast).unwrap();
+    use_once(&shop, SetUp::Long);
+    shop.sql(Role::Administrator, "UPDATE outbox SET created_at = now() - interval '1 day'").unwrap();
+    write(&shop, 2);
+    run_program(&shop, "pg_dump", &["-Fc", "-f", "shop.dump", &shop.url(Role::Administrator)]).unwrap();
+    shop.sql(Role::Administrator, "SELECT pg_drop_replication_slot('walpost')").unwrap();
+    shop.postgres.psql("postgres", "CREATE DATABASE restored OWNER shop_owner").unwrap();
+    let owner = shop.postgres.endpoint().url_for("shop_owner", Some(&Role::Owner.password()), "restored");
+    run_program(&shop, "pg_restore", &["--no-owner", "--no-acl", "-d", &owner, "shop.dump"]).unwrap();
+    use_new_role(&mut shop);
+    let relay = shop.postgres.endpoint().url_for("walpost_new", None, "restored");
+    let connect = |shop: &mut Ordinary, url: &str| {
+        shop.configure(|config| config.set("source", "url", &toml_string(url))).unwrap();
+    };
+
+    connect(&mut shop, &relay);
+    call(&shop, "repair --restored").assert_said(4, &["repair --restored --grant-to walpost_new"]);
+    connect(&mut shop, &owner);
+    call(&shop, "repair --restored --grant-to nobody").assert_said(4, &["[role_missing]"]);
+    call(&shop, "repair --restored --grant-to walpost_new").assert_said(0, &["gets", "staging", "dry run"]);
+    call(&shop, "repair --restored --grant-to walpost_new --yes").assert_said(0, &["has", "with its URL"]);
+
+    connect(&mut shop, &relay);
+    for command in ["init", "run", "repair"] {
+        call(&shop, command).assert_said(34, &["checkpoint_of_other_relay"]);
+    }
+    let preview = call(&shop, "repair --restored");
+    preview.assert_said(0, &["fill: … 1 row since", "left out: … 1 earlier row"]);
+    assert!(preview.output.lines().count() + preview.log.lines().count() <= 8, "{preview:?}");
+    call(&shop, "repair --restored --yes").assert_success();
+    call(&shop, "run --drain").assert_success();
+    assert_published(&shop, [1, 2]);
+}
+
+#[test]
+fn restore_keeps_a_healthy_slot_with_the_events_that_only_it_has() {
+    let shop = empty(Mode::Wal);
+    use_once(&shop, SetUp::Init);
+    write(&shop, 2);
+    shop.sql(Role::Administrator, "DELETE FROM outbox").unwrap();
+    call(&shop, "repair --restored --rows-are-kept --yes").assert_said(0, &["fill: … none"]);
+    call(&shop, "run --drain").assert_success();
+    assert_published(&shop, [1, 2]);
+}
+
+#[test]
+fn restore_of_a_relay_that_never_ran_fills_from_its_set_up_in_the_right_time_zone() {
+    let mut shop = empty(Mode::Wal);
+    create_outbox(&shop, SetUp::Init);
+    let local_time = "ALTER TABLE outbox ALTER created_at TYPE timestamp; \
+                      ALTER ROLE shop_app SET timezone = 'America/New_York'";
+    shop.sql(Role::Administrator, local_time).unwrap();
+    write(&shop, 1);
+    // A dump has neither the slot nor a valid horizon.
+    shop.sql(Role::Administrator, "SELECT pg_drop_replication_slot('walpost'); DELETE FROM walpost.horizon").unwrap();
+
+    call(&shop, "repair --restored --rows-are-kept --yes").assert_said(4, &["[time_zone_unset]"]);
+    shop.configure(|config| config.outbox_key("time_zone", "'America/New_York'")).unwrap();
+    call(&shop, "repair --restored --rows-are-kept --yes").assert_said(0, &["1 row published"]);
+    assert_published(&shop, [1]);
+}
+
+#[test]
+fn restore_refuses_a_database_without_the_polled_relay() {
+    call(&empty(Mode::Poll), "repair --restored --yes").assert_said(20, &["[relay_not_set_up]"]);
 }

@@ -66,7 +66,7 @@ fn fills_gap_on_standby_promoted_without_slot() {
     });
     let relay = lose_primary(&rig, relay, &mut primary, &standby, true);
     relay.expect("the relay should still be running").wait(LIMIT).unwrap().assert_said(21, &["walpost repair"]);
-    rig.call(&["repair"]).assert_said(21, &["slot-missing", "20 rows … public.outbox"]);
+    rig.call(&["repair"]).assert_said(21, &["state: … slot_missing", "20 rows … public.outbox"]);
     // A promotion resets the statistics, which alone never refuses a fill.
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &[&wording::published(20)]);
     assert_complete_on(&rig, rig.start(), &standby);

@@ -33,6 +33,7 @@ mod placement;
 pub(crate) mod row_fields;
 mod schedule;
 pub mod shape;
+pub mod template;
 pub mod time_zone;
 pub mod topic;
 pub mod transform;
@@ -42,7 +43,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 pub use self::binding::Binding;
-use self::binding::{BodySource, Placed, Route, Slot};
+use self::binding::{BodySource, KeySource, Placed, Route, Slot};
 use self::body::EnvelopeParts;
 use self::column::Column;
 pub use self::connector::Connector;
@@ -51,6 +52,7 @@ pub use self::mapping::{Input, InvalidOperation, Mapping, Missing};
 pub use self::options::{EmptyArrayBehavior, FieldNameAdjustment, FormerName, NullBehavior};
 pub use self::order::OrderScope;
 pub use self::placement::{Placement, Target};
+use self::template::Part;
 use self::time_zone::TimeZone;
 use self::topic::{Routes, uses_schema};
 use self::transform::Transform;
@@ -160,7 +162,8 @@ impl Router {
         columns.extend(self.mapping.headers_column.as_deref());
         columns.extend(self.mapping.trace_column.as_deref());
         columns.push(&mapping.key_column);
-        if self.routes.only_topic().is_none() {
+        let has_other_topic = self.routes.only_topic().is_some() || mapping.shape.topic.is_some();
+        if !has_other_topic || !mapping.route_mapping.topics.is_empty() {
             columns.push(&mapping.route_column);
         }
         if self.mapping.has_type_header {
@@ -201,6 +204,13 @@ impl Router {
     /// Returns the text with which all topics start, which may be empty.
     #[must_use]
     pub fn topic_prefix(&self) -> &str {
+        let Mapping { shape, regex_router, route_mapping, .. } = &self.mapping;
+        if let Some([Part::Text(text), ..]) = shape.topic.as_ref().map(|template| &template.parts[..])
+            && regex_router.is_none()
+            && route_mapping.topics.is_empty()
+        {
+            return text;
+        }
         if !self.routes.has_distinct_topics() {
             return "";
         }
@@ -321,7 +331,10 @@ impl Router {
             None => None,
         };
         let Placements { headers, partition, fields } = placements;
-        let key = present(key)?.bytes(event)?;
+        let key = match present(key)? {
+            KeySource::Converted(column) => column.bytes(event)?,
+            KeySource::Joined(joined) => joined.key(event)?,
+        };
         let (route, topic) = match present(route)? {
             Route::Column(column, routes) => {
                 let route = column
@@ -330,6 +343,12 @@ impl Router {
                 (route, routes.topic(route, topics).map_err(|problem| column.subject_of(problem))?)
             }
             Route::Fixed(topic) => (topic.as_bytes(), Arc::clone(topic)),
+            Route::Joined(joined, column, routes) => {
+                let route = column.as_ref().map_or(Ok(None), |column| column.route(event))?;
+                let topic =
+                    routes.joined_topic(route, || joined.required(event, codes::ROUTE_NULL, "topic"), topics)?;
+                (route.unwrap_or_default(), topic)
+            }
         };
         let value = match body {
             BodySource::Converted(body) if body.is_plain() => body.plain(event)?,

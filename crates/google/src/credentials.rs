@@ -139,15 +139,20 @@ impl CredentialsFile {
     }
 }
 
-/// Fails if the metadata server's account is a Kubernetes service account, which only Google's APIs accept.
-pub(crate) fn check_metadata_account(account: &str) -> Result<(), LoginError> {
-    if account.contains('@') {
+/// Fails if the metadata server's account is a Kubernetes service account that this service does not accept.
+///
+/// The managed Kafka takes one by its principal's name (`GcpLoginCallbackHandler` in `googleapis/managedkafka`).
+pub(crate) fn check_metadata_account(account: &str, service: Service) -> Result<(), LoginError> {
+    if account.contains('@') || (service == Service::Kafka && account.starts_with("principal://")) {
         return Ok(());
     }
-    Err(LoginError::refused(
-        "the metadata server names no IAM service account, which Cloud SQL and Google's managed Kafka need",
-        "on GKE, link the Kubernetes service account to one with the annotation iam.gke.io/gcp-service-account",
-    ))
+    let remedy = match service {
+        Service::Kafka => {
+            "on GKE, give the Kubernetes service account the annotation iam.gke.io/return-principal-id-as-email=true"
+        }
+        _ => "on GKE, link the Kubernetes service account to one with the annotation iam.gke.io/gcp-service-account",
+    };
+    Err(LoginError::refused("the metadata server names no IAM service account", remedy))
 }
 
 #[cfg(test)]
@@ -158,6 +163,14 @@ mod tests {
 
     fn parse(text: &[u8]) -> Result<CredentialsFile, LoginError> {
         CredentialsFile::parse(text, "the credentials".to_owned())
+    }
+
+    #[test]
+    fn only_kafka_accepts_the_principal_of_a_kubernetes_account() {
+        const PRINCIPAL: &str = "principal://iam.googleapis.com/projects/1/locations/global/workloadIdentityPools/p";
+        assert!(check_metadata_account(PRINCIPAL, Service::Kafka).is_ok());
+        assert!(check_metadata_account(PRINCIPAL, Service::CloudSql).is_err());
+        assert!(check_metadata_account("shop.svc.id.goog", Service::Kafka).is_err());
     }
 
     #[test]

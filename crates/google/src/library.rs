@@ -17,6 +17,7 @@ use google_cloud_auth::credentials::{
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 use tracing::subscriber::NoSubscriber;
+use walpost_http::header::{HeaderName, HeaderValue};
 use walpost_http::http::Extensions;
 
 use crate::credentials::{CredentialsFile, Kind, check_metadata_account};
@@ -26,6 +27,8 @@ const PLATFORM_SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 
 /// The database sees the token, so it must be good for nothing but a login.
 const SQL_LOGIN_SCOPE: &str = "https://www.googleapis.com/auth/sqlservice.login";
+
+const QUOTA_HEADER: HeaderName = HeaderName::from_static("x-goog-user-project");
 
 /// Where the tokens come from.
 enum Source {
@@ -65,7 +68,7 @@ impl Session {
         };
         session.access().await?;
         if matches!(session.source, Source::MetadataServer) && service != Service::PubSub {
-            session.account = Some(metadata_account().await?.into());
+            session.account = Some(metadata_account(service).await?.into());
         }
         Ok(session)
     }
@@ -107,7 +110,10 @@ impl Session {
     /// Returns the library's current token. It waits only if that has expired.
     pub(crate) async fn access(&self) -> Result<Access, LoginError> {
         match self.credentials.headers(Extensions::new()).await {
-            Ok(CacheableResource::New { data, .. }) => Ok(Access { headers: data, account: self.account.clone() }),
+            Ok(CacheableResource::New { data: mut headers, .. }) => {
+                headers.extend(quota_project()?.map(|project| (QUOTA_HEADER, project)));
+                Ok(Access { headers, account: self.account.clone() })
+            }
             // The library gives this answer only to a caller that names its previous token.
             Ok(CacheableResource::NotModified) => {
                 Err(LoginError::temporary("Google's library has returned no token", "report this as a bug"))
@@ -117,12 +123,19 @@ impl Session {
     }
 }
 
+/// In Google's clients, this variable replaces the quota project of the credentials (AIP-4110).
+fn quota_project() -> Result<Option<HeaderValue>, LoginError> {
+    let project = std::env::var("GOOGLE_CLOUD_QUOTA_PROJECT").ok().filter(|project| !project.is_empty());
+    let invalid = |_| LoginError::refused("GOOGLE_CLOUD_QUOTA_PROJECT is invalid", "set it to a project's ID");
+    project.map(|project| HeaderValue::try_from(project).map_err(invalid)).transpose()
+}
+
 /// Asks the metadata server for the email address of its service account. Only the library's signer offers that.
-async fn metadata_account() -> Result<String, LoginError> {
+async fn metadata_account(service: Service) -> Result<String, LoginError> {
     let source = Source::MetadataServer;
     let signer = mds::Builder::default().build_signer().map_err(|error| failure::of_building(&source, &error))?;
     let account = signer.client_email().await.map_err(|error| failure::of_request(&source, &error, true))?;
-    check_metadata_account(&account)?;
+    check_metadata_account(&account, service)?;
     Ok(account.trim().to_owned())
 }
 

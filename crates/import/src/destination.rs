@@ -37,7 +37,8 @@ pub(crate) fn sink(kind: &Kind, stream: Option<&str>, options: &mut OptionMap, d
     draft.section(kind.header);
     for key in kind.keys() {
         let mut sources = Vec::new();
-        let mut take = |option: &str| options.take(&full_name(option)).inspect(|_| sources.push(full_name(option)));
+        let mut take =
+            |option: &str| take_either(options, &full_name(option)).inspect(|_| sources.push(full_name(option)));
         let value = match debezium.keys.iter().find(|(_, name)| *name == key.name) {
             Some((option, _)) => take(option),
             None if key.name == "stream" => stream.map(str::to_owned),
@@ -52,7 +53,7 @@ pub(crate) fn sink(kind: &Kind, stream: Option<&str>, options: &mut OptionMap, d
     }
     for (option, supported) in debezium.only {
         let name = full_name(option);
-        if let Some(value) = options.take(&name).filter(|value| !value.trim().eq_ignore_ascii_case(supported)) {
+        if let Some(value) = take_either(options, &name).filter(|value| !value.trim().eq_ignore_ascii_case(supported)) {
             draft.block(
                 &name,
                 &value,
@@ -63,6 +64,14 @@ pub(crate) fn sink(kind: &Kind, stream: Option<&str>, options: &mut OptionMap, d
     block_undecided(&full_name(""), options, draft);
     options.take(TYPE);
     draft.block(TYPE, debezium.name, debezium.differences);
+}
+
+/// Takes an option under its own name, or under the one that a variable gives it, which has neither capitals nor
+/// hyphens. The variable wins, as it does in Debezium Server.
+fn take_either(options: &mut OptionMap, name: &str) -> Option<String> {
+    let of_variable = options.take(&name.to_lowercase().replace('-', "."));
+    let of_file = options.take(name);
+    of_variable.or(of_file)
 }
 
 /// Blocks the file for each option of this sink that changes the messages, unless it has its default value.
@@ -100,4 +109,18 @@ fn write_key(kind: &Kind, key: &Key, value: Option<&str>, draft: &mut Draft) {
         }
     };
     draft.interpolated(key.name, &translated);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn option_is_found_under_the_name_of_its_variable() {
+        let pairs = [("nats.jetstream.create.stream", "true"), ("routingkey", "variable"), ("routingKey", "file")];
+        let mut options = OptionMap::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        assert_eq!(take_either(&mut options, "nats-jetstream.create-stream").as_deref(), Some("true"));
+        assert_eq!(take_either(&mut options, "routingKey").as_deref(), Some("variable"));
+        assert_eq!(options.len(), 0);
+    }
 }

@@ -1,6 +1,6 @@
 //! Finds connector JSON in a shell script, such as the body of a `curl` command. Nothing is executed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -52,15 +52,29 @@ struct Assignment<'a> {
     is_default: bool,
 }
 
-/// Returns the variables that a script sets once, to a constant, as in `A=x`, `A=${A:-x}` or `: ${A:=x}`.
+/// Returns the variables that a script sets once and unconditionally, to a constant, as in `A=x`, `A=${A:-x}` or
+/// `: ${A:=x}`.
 fn assignments(words: &[String]) -> Vec<Assignment<'_>> {
     let mut assigned: BTreeMap<&str, Vec<Assignment<'_>>> = BTreeMap::new();
+    let mut conditional = BTreeSet::new();
+    let mut depth = 0_usize;
+    let mut follows_test = false;
     for word in words.iter().map(|word| word.trim_end_matches(';')) {
+        match word {
+            "if" | "case" | "do" | "{" => depth += 1,
+            "fi" | "esac" | "done" | "}" => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        let is_conditional = depth > 0 || follows_test;
+        follows_test = matches!(word, "&&" | "||") || (follows_test && word == "export");
         let by_expansion = word.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')?.split_once(":="));
         let Some((name, value)) = by_expansion.or(word.split_once('=')) else { continue };
         let own_default = value.strip_prefix("${").and_then(|rest| rest.strip_prefix(name)?.strip_prefix(":-"));
         let own_default = own_default.and_then(|rest| rest.strip_suffix('}'));
         let is_default = by_expansion.is_some() || own_default.is_some();
+        if is_conditional {
+            conditional.insert(name);
+        }
         if is_variable_name(name) {
             assigned.entry(name).or_default().push(Assignment {
                 name,
@@ -77,6 +91,7 @@ fn assignments(words: &[String]) -> Vec<Assignment<'_>> {
     for (name, values) in assigned {
         if let Ok([only]) = <[Assignment<'_>; 1]>::try_from(values)
             && is_constant(only.value)
+            && !conditional.contains(name)
             && name.bytes().all(|byte| !byte.is_ascii_lowercase())
         {
             defaults.push(only);
@@ -161,5 +176,17 @@ fn read_variable(chars: &mut Chars<'_>, out: &mut String) {
         out.push('{');
         out.extend(std::iter::from_fn(|| chars.next_if(|ch| ch.is_ascii_alphanumeric() || *ch == '_')));
         out.push('}');
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn value_under_a_condition_is_no_constant() {
+        let script = "A=1\nif [ x ]; then\n B=2\nfi\n[ x ] && export C=3\ncase x in y) D=4;; esac\nf() { E=5; }\nF=6";
+        let words = words(script);
+        assert_eq!(Vec::from_iter(assignments(&words).iter().map(|assigned| assigned.name)), ["A", "F"]);
     }
 }

@@ -6,7 +6,7 @@
 //! - [`DlqTopic`] implements [`walpost_core::port::DeadLetters`].
 //! - [`Settings`] validates the client properties.
 //! - [`TopicReader`] reads the event topics, for comparisons.
-//! - [`check()`] inspects brokers and topics before anything is sent.
+//! - [`check`](mod@check) inspects brokers and topics before anything is sent.
 //!
 //! One module maps Kafka errors to a [`walpost_core::diagnostics::failure::Class`]. No Kafka error type leaves this
 //! crate.

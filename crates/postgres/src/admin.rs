@@ -11,7 +11,7 @@ pub mod old_rows;
 pub mod patroni;
 pub mod publication_access;
 pub mod publication_change;
-pub(crate) mod publication_sql;
+pub mod publication_sql;
 pub(crate) mod recorded_sql;
 pub mod removal;
 pub mod repair;

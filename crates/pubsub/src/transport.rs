@@ -8,6 +8,7 @@ mod check;
 mod classify;
 mod encoding;
 mod options;
+mod resources;
 mod run_limits;
 
 use std::sync::Arc;

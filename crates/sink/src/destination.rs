@@ -40,6 +40,17 @@ pub trait Destination: Send + Sync {
     /// The error that [`Connection::send`] would return without asking the server.
     fn validate(&self, message: &Message) -> Result<(), SendError>;
 
+    /// Returns the message with as much of its trace context as fits.
+    ///
+    /// # Errors
+    /// The message could never be sent, even without that context.
+    fn fit(&self, mut message: Message) -> Result<Message, SendError> {
+        while let Err(error) = self.validate(&message) {
+            message = message.with_less_trace_context().ok_or(error)?;
+        }
+        Ok(message)
+    }
+
     /// Connects and logs in.
     fn connect(self: Arc<Self>) -> Pending<Arc<dyn Connection>>;
 }

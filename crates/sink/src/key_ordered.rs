@@ -153,11 +153,26 @@ impl KeyOrdered {
             let first = message(first);
             let later = later.into_iter().map(message).collect();
             let connection = Arc::clone(connection);
-            let send: Pending<usize> = match connection.subscriber_address(&first) {
-                Some(address) => Box::pin(self.subscriptions.address(address).send(connection, first, later)),
-                None => connection.send_run(first, later),
+            let address = connection.subscriber_address(&first).map(|address| self.subscriptions.address(address));
+            let send = move |first, later| -> Pending<usize> {
+                let connection = Arc::clone(&connection);
+                match &address {
+                    Some(address) => Box::pin(Arc::clone(address).send(connection, first, later)),
+                    None => connection.send_run(first, later),
+                }
             };
-            self.sends.spawn(async move { Answer { ticket, generation, topic, outcome: send.await } });
+            let destination = Arc::clone(&self.destination);
+            let sent = send(first.clone(), later);
+            self.sends.spawn(async move {
+                let mut outcome = sent.await;
+                // An unfit message has not reached the server.
+                if outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Unfit)
+                    && let Some(Ok(smaller)) = first.with_less_trace_context().map(|less| destination.fit(less))
+                {
+                    outcome = send(smaller, Vec::new()).await;
+                }
+                Answer { ticket, generation, topic, outcome }
+            });
         }
         self.queues.next_start(now).map_or(self.upkeep_at, |at| at.min(self.upkeep_at))
     }

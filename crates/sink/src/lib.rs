@@ -10,6 +10,7 @@ mod limit;
 mod message;
 mod queues;
 mod reader;
+mod run_size;
 mod servers;
 mod subscriptions;
 mod template;

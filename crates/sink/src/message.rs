@@ -22,6 +22,10 @@ pub const TOMBSTONE_HEADER: &str = "walpost-tombstone";
 /// These can differ between two attempts for the same row, or depend on the destination's address.
 const CHANGING_HEADERS: [&str; 3] = ["traceparent", "ce_time", TYPE_HEADER];
 
+/// walpost adds the trace context by itself, so it must never fail its event. These are the headers that a message
+/// loses in turn, until it fits.
+const TRACE_HEADERS: [&[&str]; 2] = [&["baggage", "tracestate"], &["traceparent"]];
+
 /// What CloudEvents' HTTP binding escapes beside non-ASCII bytes (section 3.1.3.2).
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
@@ -44,6 +48,16 @@ impl Message {
     /// Returns the headers that are not null, in order. Of those with one name, a destination keeps the last.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &Bytes)> {
         self.record.headers.iter().filter_map(|header| Some((&*header.name, header.value.as_ref()?)))
+    }
+
+    /// Returns the message with less of its trace context, or `None` if it has none.
+    #[must_use]
+    pub fn with_less_trace_context(&self) -> Option<Self> {
+        let has_any = |names: &&[&str]| self.headers().any(|(name, _)| names.contains(&name));
+        let dropped = TRACE_HEADERS.into_iter().find(has_any)?;
+        let mut record = Record::clone(&self.record);
+        record.headers.retain(|header| !dropped.contains(&&*header.name));
+        Some(Self { record: record.into(), relay: Arc::clone(&self.relay) })
     }
 
     /// Returns the last header of each name that is not null.

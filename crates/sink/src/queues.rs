@@ -22,6 +22,7 @@ use walpost_core::util::backoff::Backoff;
 
 use crate::history::History;
 use crate::limit::{Limit, Requests};
+use crate::run_size::RunSize;
 use crate::{ErrorKind, SendError};
 
 /// The time between two retries during an outage, for all keys together. First attempts do not wait, because what looks
@@ -30,9 +31,6 @@ const OUTAGE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The longest pause that a server can ask for. The slot retains WAL meanwhile.
 const MAX_PAUSE: Duration = Duration::from_mins(5);
-
-/// The most bytes in a run of several records.
-const MAX_RUN_BYTES: usize = 1 << 20;
 
 /// How many records to read while busy keys make progress. Once a record fails or waits this long for its answer, the
 /// relay reads as far as its limits allow, in search of other keys.
@@ -55,6 +53,7 @@ type OrderKey = (Option<Arc<str>>, Bytes);
 pub(crate) struct Queues {
     concurrency: usize,
     limit: Limit,
+    run_size: RunSize,
     pub(crate) orders_across_topics: bool,
     pub(crate) defers_closed_routes: bool,
     pub(crate) batches_keyless_records: bool,
@@ -94,6 +93,7 @@ impl Queues {
         Self {
             concurrency,
             limit: Limit::new(concurrency, requests),
+            run_size: RunSize::default(),
             orders_across_topics: false,
             defers_closed_routes: false,
             batches_keyless_records: false,
@@ -150,7 +150,7 @@ impl Queues {
         if is_retry {
             self.open_retries += 1;
         }
-        let max_run = max_run(&record.topic);
+        let max_run = Window { records: max_run(&record.topic), bytes: self.run_size.bytes() };
         let later = match (self.is_batched_without_key(&record), is_retry) {
             (true, false) => take_keyless(&mut self.new, &record, max_run, |ticket| *ticket),
             // The others need not be due, because they add no request. Their backoffs would spread them over many.
@@ -163,17 +163,17 @@ impl Queues {
         Some(Run { ticket, first: record, later: records })
     }
 
-    fn take_successors(&mut self, first: &Record, max_run: usize) -> Vec<(Ticket, Arc<Record>)> {
-        if max_run == 1 {
+    fn take_successors(&mut self, first: &Record, max_run: Window) -> Vec<(Ticket, Arc<Record>)> {
+        if max_run.records == 1 {
             return Vec::new();
         }
         let Some(queue) = self.order_key(first).and_then(|key| self.successors.get_mut(&key)) else {
             return Vec::new();
         };
         let mut bytes = first.weight();
-        let fitting = queue.iter().take(max_run - 1).take_while(|(_, record)| {
+        let fitting = queue.iter().take(max_run.records - 1).take_while(|(_, record)| {
             bytes += record.weight();
-            bytes <= MAX_RUN_BYTES && record.topic == first.topic
+            bytes <= max_run.bytes && record.topic == first.topic
         });
         let count = fitting.count();
         queue.drain(..count).collect()
@@ -192,9 +192,16 @@ impl Queues {
         if is_retry {
             self.open_retries -= 1;
         }
+        let bytes = record.weight() + later.iter().map(|(_, record)| record.weight()).sum::<usize>();
         match outcome.as_ref().map_err(|error| error.kind) {
-            Ok(_) => self.limit.succeeded(started_at, self.open.len() + 1, now),
+            Ok(_) => {
+                self.limit.succeeded(started_at, self.open.len() + 1, now);
+                self.run_size.succeeded(bytes, now.since(started_at));
+            }
             Err(ErrorKind::TimedOut) => {
+                if !later.is_empty() {
+                    self.run_size.timed_out(bytes, now.since(started_at));
+                }
                 self.limit.timed_out(started_at, now);
                 self.prefers_newest = true;
             }
@@ -335,18 +342,18 @@ impl Queues {
 fn take_keyless<Place: Ord + Copy>(
     queue: &mut BTreeMap<Place, Arc<Record>>,
     first: &Record,
-    max_run: usize,
+    max_run: Window,
     ticket_of: impl Fn(&Place) -> Ticket,
 ) -> Vec<(Ticket, Arc<Record>)> {
     let mut bytes = first.weight();
     let mut places = Vec::new();
     let mut taken = Vec::new();
-    for (place, record) in queue.iter().take(max_run - 1) {
+    for (place, record) in queue.iter().take(max_run.records - 1) {
         if record.key.is_some() || record.topic != first.topic {
             continue;
         }
         bytes += record.weight();
-        if bytes > MAX_RUN_BYTES {
+        if bytes > max_run.bytes {
             break;
         }
         places.push(*place);

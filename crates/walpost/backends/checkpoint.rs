@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "kafka")]
 use walpost_core::diagnostics::failure::Class as FailureClass;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch};
-#[cfg(feature = "kafka")]
 use walpost_core::problem::Problem;
 use walpost_core::wal::startup::{Expected, ServerState, SlotState};
 #[cfg(feature = "kafka")]

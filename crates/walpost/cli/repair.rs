@@ -15,6 +15,7 @@ Examples:
   walpost repair                                    show the problem and the recovery options
   walpost repair --fill                             preview a fill from the outbox tables
   walpost repair --fill --yes                       recreate the slot and publish the gap
+  walpost repair --restored                         preview the way back after a restore
   walpost repair --recreate --accept-gap --yes      recreate the slot and skip the gap";
 
 #[derive(Debug, Args)]
@@ -29,8 +30,16 @@ pub(super) struct Repair {
     #[arg(long, group = "way", requires = "accept_gap")]
     recreate: bool,
     /// Recreate the slot and publish the gap from the outbox tables
-    #[arg(long, group = "way")]
+    #[arg(long, groups = ["way", "filling"])]
     fill: bool,
+    /// After a restore, make the grants and the slot, and fill the gap
+    ///
+    /// Takes the start of the gap from the restored checkpoint. Do not use it for a copy that must not publish.
+    #[arg(long, groups = ["way", "filling"])]
+    restored: bool,
+    /// With --restored, grant this role everything that the relay needs
+    #[arg(long, value_name = "ROLE", requires = "restored", hide_short_help = true)]
+    grant_to: Option<String>,
     /// Acknowledge the rows that others have deleted so far
     ///
     /// Use it after a one-off delete of published rows, such as an erasure. `check` then stops reporting that a fill
@@ -63,10 +72,10 @@ pub(super) struct Repair {
     /// Log and skip unpublishable rows during the fill
     ///
     /// By default, dead_letter.on_bad_row decides whether such a row moves to the DLQ or stops the fill.
-    #[arg(long, requires = "fill")]
+    #[arg(long, requires = "filling")]
     skip_bad: bool,
     /// Send the fill and all further events to the configured destination, although the relay had another
-    #[arg(long, requires_all = ["fill", "yes"])]
+    #[arg(long, requires_all = ["filling", "yes"])]
     confirm_sink_change: bool,
     #[command(flatten)]
     note: Note,
@@ -80,13 +89,14 @@ pub(super) struct Repair {
 
 impl Repair {
     pub(super) fn has_recovery_option(&self) -> bool {
-        self.adopt_slot || self.recreate || self.fill
+        self.adopt_slot || self.recreate || self.fill || self.restored
     }
 
     pub(super) fn perform(self) -> Exit {
         let accepts_deletes = self.accept_deletes;
         let confirms_sink = self.confirm_sink_change;
         let note = self.note.text.clone();
+        let grant_to = self.grant_to.clone();
         with_options(crate::config::Purpose::Sending, self.into_options(), async |settings, request| {
             if accepts_deletes {
                 return commands::accept_deletes(settings, request.is_agreed, note).await;
@@ -94,20 +104,24 @@ impl Repair {
             if confirms_sink {
                 Box::pin(commands::confirm_sink(&settings)).await?;
             }
+            if request.fill.is_restored {
+                return Box::pin(commands::restore(settings, request, grant_to, note)).await;
+            }
             commands::repair(settings, request, note).await
         })
     }
 
     fn into_options(self) -> (ConfigFile, commands::Repair) {
+        let is_restored = self.restored;
         let Self { config, adopt_slot, recreate, fill, margin, since, by, rows_are_kept, skip_bad, yes, json, .. } =
             self;
         let chosen = [
             (adopt_slot, commands::RecoveryOption::AdoptSlot),
             (recreate, commands::RecoveryOption::Recreate),
-            (fill, commands::RecoveryOption::Fill),
+            (fill || is_restored, commands::RecoveryOption::Fill),
         ];
         let way = chosen.into_iter().find_map(|(is_chosen, way)| is_chosen.then_some(way));
-        let fill = commands::Fill { margin, since, by, rows_are_kept, skips_bad: skip_bad };
+        let fill = commands::Fill { margin, since, by, rows_are_kept, skips_bad: skip_bad, is_restored };
         (config, commands::Repair { way, fill, is_json: json, is_agreed: yes })
     }
 }

@@ -109,6 +109,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let found = choice::find(&sql, name, &schemas).await?;
     let request = Request {
         deduplicates: matches!(options.sink, NewSink::Other(kind) if kind.has_deduplication_id),
+        is_slowed_by_keys: matches!(options.sink, NewSink::Other(kind) if *kind == walpost_pubsub::KIND),
         slot: slot(&sql, found.as_ref().map(|(name, _)| name)).await?,
         has_password: url != given,
         schema: schemas.first().map_or("public", String::as_str),
@@ -131,7 +132,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
         return Err(CommandError::usage(refusal).into());
     }
     let facts = Facts::read(&sql, &connection, name, table).await?;
-    let mut outbox = Outbox::new(&facts, library, request.is_polling);
+    let mut outbox = Outbox::new(&facts, library, &request);
     indexes::review(&sql, &mut outbox, &request).await?;
     let question = existing_rows::question(&sql, &outbox, &request).await?;
     let mut draft = file::write(&request, &outbox, question.as_deref());

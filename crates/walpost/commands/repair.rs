@@ -10,10 +10,12 @@ mod fill;
 mod json;
 mod options;
 mod recreate;
+mod restored;
 mod show;
 
 pub(crate) use deletes::accept_deletes;
 pub(super) use recreate::adopt_slot;
+pub(crate) use restored::restore;
 
 use super::Outcome;
 use crate::config::Settings;
@@ -59,7 +61,7 @@ pub(crate) async fn repair(settings: Settings, request: Repair, note: Option<Str
     long_reads::command(&settings, run(&settings, request, &audit)).await
 }
 
-async fn run(configured: &Settings, request: Repair, audit: &Audit<'_>) -> Outcome {
+async fn run(configured: &Settings, mut request: Repair, audit: &Audit<'_>) -> Outcome {
     let settings = patterns::expand(configured.clone()).await?;
     let applies = request.is_agreed && request.way.is_some();
     let lock = if applies { Some(RepairLock::take(&settings).await?) } else { None };
@@ -71,6 +73,12 @@ async fn run(configured: &Settings, request: Repair, audit: &Audit<'_>) -> Outco
             return Err(CommandError::new(Exit::Unreachable, warning));
         }
         output::error_line(warning.to_line());
+    }
+    if request.fill.is_restored {
+        if restored::needs_no_fill(&settings, &diagnosis, &request.fill) {
+            return Ok(restored::end_without_fill());
+        }
+        request.fill.since = restored::start(&settings, &diagnosis, &request.fill).await?;
     }
     match request.way {
         None => show::report(&settings, &diagnosis, &request).await,

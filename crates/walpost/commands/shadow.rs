@@ -21,6 +21,7 @@ use walpost_core::wal::preview::Preview;
 use walpost_kafka::TopicReader;
 use walpost_kafka::producer::partitioner::partitioner_name;
 use walpost_kafka::reader::events::partition_count;
+use walpost_postgres::admin::publication_sql;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::wal::temporary::TemporarySlot;
@@ -82,9 +83,10 @@ pub(crate) async fn shadow(settings: Settings, options: Shadow) -> Outcome {
 async fn watch<'a>(settings: &Settings, options: &'a Shadow) -> Result<Tally<'a>, SetupError> {
     let (source, reader) = (settings.source(), compare::topic_reader(settings)?);
     let sql = sql::Session::connect(source.connection(), sql::BULK_TIMEOUT).await?;
-    let remedy =
-        Hint::new("name the other relay's publication in source.publication, or create one with the SQL from: ")
-            .walpost("init --dry-run");
+    let tables = Vec::from_iter(settings.outboxes().iter().map(|outbox| &outbox.table));
+    let name = source.publications().first().map_or("walpost", String::as_str);
+    let remedy = Hint::new("name the other relay's publication in source.publication, or let the table's owner run: ")
+        .sql(publication_sql::create(name, &tables));
     let slot = preview::new_slot(&sql, settings, remedy).await?;
     let partitioner = settings.kafka().map_or("", partitioner_name);
     let topics = compare::known_topics(settings, &options.topics);

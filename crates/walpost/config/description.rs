@@ -29,6 +29,7 @@ const KEYS: [(&str, &[&str]); 7] = [
             "layout",
             "topic",
             "topics",
+            "key",
             "body",
             "merge_payload",
             "time_format",
@@ -76,8 +77,8 @@ const KEYS: [(&str, &[&str]); 7] = [
     ("guard", &["max_retained_wal", "max_pending_rows", "warn_percent", "rows_are_kept"]),
 ];
 
-/// The keys in which `${NAME}` is a group of a regular expression, and only a prefixed reference is expanded.
-const WITH_GROUPS: [&str; 2] = ["router", "regex_router"];
+/// The keys in which only a prefixed reference is expanded, because `$` starts a JSON path or names a group there.
+const WITH_DOLLARS: [&str; 3] = ["json_fields", "router", "regex_router"];
 
 /// The keys whose variables hold a list with commas.
 const LISTS: [&str; 6] =
@@ -139,7 +140,7 @@ fn expanded(key: &str, value: &Spanned<DeValue<'_>>, env: &dyn Environment) -> V
                 json!(text)
             }
         }
-        DeValue::String(text) if WITH_GROUPS.contains(&key) => json!(interpolate::expand_prefixed(text, env).ok()),
+        DeValue::String(text) if WITH_DOLLARS.contains(&key) => json!(interpolate::expand_prefixed(text, env).ok()),
         DeValue::String(text) => json!(interpolate::expand(text, env).ok()),
         DeValue::Integer(number) => json!(i64::from_str_radix(number.as_str(), number.radix()).ok()),
         DeValue::Float(number) => json!(number.as_str().parse::<f64>().ok()),
@@ -204,7 +205,7 @@ impl Description {
 fn literal(key: &str, value: &Value) -> String {
     match value {
         // These have no escape, so the braces go, which is harmless because no relay stores such a value.
-        Value::String(text) if WITH_GROUPS.contains(&key) => {
+        Value::String(text) if WITH_DOLLARS.contains(&key) => {
             text.replace("${env:", "$env:").replace("${file:", "$file:").to_toml_value()
         }
         Value::String(text) => text.replace('$', "$$").to_toml_value(),
@@ -286,6 +287,8 @@ mod tests {
         for keys in [
             "[[outbox]]\ntable = '${NO_SUCH_VARIABLE:-a}.b'\nexclude_routes = ['$$5']\ntopics = { a = 'b' }",
             "[[outbox]]\ntable = 'a.b'\n[outbox.router]\n'route.topic.replacement' = 'x.${routedByValue}'",
+            "[[outbox]]\ntable = 'a.b'\njson_fields = { e = 'payload:$.e' }\nkey = '$$:{e}:{key}'\nbody = { a = '$$5' }",
+            "[[outbox]]\ntable = 'a.b'\nregex_router = { regex = '(.*)$', replacement = 'x.$1' }",
             "source.mode = 'poll'\npoll.columns.id = 'n'\npoll.max_attempts = 1_000\n[[outbox]]\ntable = 'a.b'\nlayout \
              = 'debezium'",
         ] {

@@ -9,10 +9,10 @@
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::body::Body;
 use super::field::Field;
 use super::finding::Place;
 use super::reader::TomlReader;
-use super::template::Body;
 use super::value::{Millis, Names, Properties, Size, Text, Value, choice};
 use super::{constant_headers, time_format};
 use crate::destinations::{self, SinkType};
@@ -269,24 +269,26 @@ section! {
         ///   `causation_id` become headers if they exist.
         layout: Option<Layout> = None, "\"walpost\"" | "\"debezium\"";
         /// The topic of the events, by default `outbox.event.{route}`. `{route}` stands for the value in
-        /// `route_column`, `{route|lower}` for that in lower case, and `{schema}` for the table's schema. The router
-        /// calls it `route.topic.replacement`.
+        /// `route_column`, `{schema}` for the table's schema, and any other `{name}` for that column, as in
+        /// `{route|lower}.v{version}`. The router calls it `route.topic.replacement`. See `docs/records.md`.
         topic: Option<Text> = None, "\"orders\"" | "\"shop.{route}\"";
         /// The topic of each route, as `route = "topic"`. Several routes may share a topic. A route that is not listed
         /// goes to `topic`. If that is not set, its row becomes a dead letter. See `docs/records.md`.
         topics: Properties<true> = Properties::default(), "{ order = \"orders\" }" | "{ order = \"sales\" }";
-        /// The members of a JSON object that becomes the value. Each is a constant, a nested section, or one
-        /// placeholder for a column or a JSON field: `"{name}"`. `"{name|text}"` makes a string of it, and
-        /// `"{name|optional}"` leaves out NULL. The payload is embedded unchanged, and a NULL payload stays a
-        /// tombstone. See `docs/records.md`.
+        /// The key, if it joins text and columns, as in `{route}:{key}`. It must contain `{key}`, the value in
+        /// `key_column`, on which the order of events rests.
+        key: Option<Text> = None, "\"{route}:{key}\"" | "\"order-{key}\"";
+        /// The members of a JSON object that becomes the value. Each is a constant, a nested section, or a string with
+        /// placeholders for columns and JSON fields, such as `"{name}"`. The payload is embedded unchanged, and a NULL
+        /// payload stays a tombstone. See `docs/records.md`.
         body: Body = Body::default(), "{ id = \"{id}\", data = \"{payload}\" }" | "{ data = \"{payload}\" }";
         /// Whether the value has the payload's own members, followed by those of `body`. A member of `body` replaces
         /// the payload's member of that name.
         merge_payload: bool = false, "true" | "false";
-        /// Further headers, each as a constant or one placeholder, as in `body`. NULL gives no header.
+        /// Further headers, each a text with placeholders, as in `body`. A NULL part leaves the header out.
         headers: Properties<true> = Properties::default(),
             "{ x-region = \"{region}\" }" | "{ source = \"billing\" }";
-        /// How `body` and `headers` write a `timestamp` or `timestamptz`, in the syntax of `strftime`. The time is in
+        /// How a placeholder writes a `timestamp` or `timestamptz`, in the syntax of `strftime`. The time is in
         /// UTC. `%.3f` is a point and three decimals, which are cut off and not rounded. `%.f` has no trailing zeros.
         time_format: Text = Text::from(time_format::DEFAULT),
             "\"%Y-%m-%dT%H:%M:%S%.3fZ\"" | "\"%Y-%m-%d %H:%M:%S\"";
@@ -320,8 +322,8 @@ section! {
         time_column: Option<Text> = None, "\"created_at\"" | "\"occurred_at\"";
         /// The IANA name of the zone in which the table's columns of type `timestamp` (without time zone) are written.
         /// `DEFAULT now()` writes the writer's local time there. The zone applies to the record timestamp, to the age
-        /// of rows, and to the times of poll mode. It also applies to the placeholders of `body` and `headers`, but
-        /// not to keys or Debezium's placements. Without it, these columns count as UTC, as in Debezium.
+        /// of rows, and to the times of poll mode. It also applies to placeholders, but not to a plain key or to
+        /// Debezium's placements. Without it, these columns count as UTC, as in Debezium.
         time_zone: Option<Text> = None, "\"Europe/Berlin\"" | "\"UTC\"";
         /// The column that holds an event's type, for filters, contracts, registry subjects and CloudEvents. Defaults
         /// to `type`, or to `event_type` with the layout `walpost`.
@@ -345,8 +347,8 @@ section! {
         /// not set it if a sequence fills the column. Kafka has no deduplication IDs.
         id_is_unique: bool = false, "true" | "false";
         /// Whether the events of a key keep their order, and are parked together, even if they go to different topics.
-        /// Defaults to `true` if the sink is not Kafka and `route_column` is `type_column`. Kafka has no order across
-        /// topics, so there it only parks the events that are not sent yet.
+        /// Defaults to `true` if the sink is not Kafka, and `route_column` is `type_column` or `topic` has another column.
+        /// Kafka has no order across topics, so there it only parks the events that are not sent yet.
         order_across_topics: Option<bool> = None, "true" | "false";
         /// The name of this outbox's function in the schema `walpost`, which `init --with-enqueue` creates. It must
         /// start with `enqueue`. Set it if the database has several outboxes.

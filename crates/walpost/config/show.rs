@@ -167,6 +167,7 @@ impl Writer<'_> {
         let router = &self.outbox.filter(|_| path == "outbox")?.router;
         let mapping = router.mapping();
         match key {
+            "topic" if mapping.shape.topic.is_some() => mapping.shape.topic.as_ref().map(ToString::to_string),
             "topic" if !mapping.route_mapping.rejects_unlisted => {
                 let template = mapping.topic_replacement.replace("${routedByValue}", "{route}");
                 Some(template.replace("${schema}", "{schema}"))

@@ -1,9 +1,11 @@
-//! Formats the times of `[outbox.body]` and `[outbox.headers]`.
+//! Formats the times in templates.
 
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use jiff::fmt::strtime;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_core::router::shape::{TimeFormat, TimeFormatter};
 
 /// RFC 3339, without trailing zeros.
@@ -29,9 +31,30 @@ pub(super) fn compile(pattern: &str) -> Result<TimeFormat, String> {
     Ok(TimeFormat::new(pattern.to_owned(), Arc::new(Pattern(pattern.to_owned()))))
 }
 
+/// Returns a warning if the pattern has a field that means something else in Python or Ruby.
+pub(super) fn surprise(pattern: &str) -> Option<Problem> {
+    let fields = pattern.replace("%%", "");
+    let (what, hint) = if fields.contains("%f") {
+        ("%f drops trailing zeros here, unlike Python's", format!("write {:?}", pattern.replace("%f", "%6f")))
+    } else if fields.contains("%Q") {
+        ("%Q is the time zone here, and not Ruby's milliseconds", "write |millis in the placeholder".to_owned())
+    } else {
+        return None;
+    };
+    Some(Problem::new(codes::TIME_FORMAT_DIFFERS, what).hint(hint))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fields_of_other_languages_get_the_format_to_write() {
+        assert_eq!(surprise("%S.%fZ").unwrap().hint.to_string(), "write \"%S.%6fZ\"");
+        assert_eq!(Pattern("%S.%6f".to_owned()).format(500_000).unwrap(), "00.500000");
+        assert!(surprise("%Q").is_some());
+        assert!([DEFAULT, "%S.%6f", "%Y%%f"].into_iter().all(|pattern| surprise(pattern).is_none()));
+    }
 
     #[test]
     fn cuts_fractions_off() {

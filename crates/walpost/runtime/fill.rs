@@ -87,6 +87,8 @@ pub(crate) struct Plan {
 /// The result of a completed fill.
 pub(crate) struct Filled {
     pub(crate) published: u64,
+    /// The rows that wait behind a dead letter of their key.
+    pub(crate) parked: u64,
     pub(crate) skipped: usize,
     pub(crate) dead_letters: usize,
     /// The new checkpoint.
@@ -128,11 +130,12 @@ pub(crate) async fn run(
         status,
         sink,
         count: 0,
+        parked: 0,
         skipped: BTreeSet::new(),
         dead_lettered: Arc::default(),
     };
     let result = filling.run().await;
-    let Filling { entry, sink, count, skipped, dead_lettered, analysis, stop, .. } = filling;
+    let Filling { entry, sink, count, parked, skipped, dead_lettered, analysis, stop, .. } = filling;
     if let Some(id) = entry.id.filter(|_| result.is_err() && stop.is_asked()) {
         // Without the mark, the stop merely counts as a failure.
         let _ = timeout(within_deadline(CLOSE_TIMEOUT), history::mark_stopped(lock.session(), id)).await;
@@ -142,7 +145,8 @@ pub(crate) async fn run(
     sink.close(within_deadline(CLOSE_TIMEOUT)).await;
     let (position, last) = result?;
     Ok(Filled {
-        published: count,
+        published: count.saturating_sub(parked),
+        parked,
         skipped: skipped.len(),
         dead_letters: dead_lettered.count(),
         position,
@@ -170,8 +174,9 @@ struct Filling<'a> {
     stop: Stop,
     status: &'a SharedStatus,
     sink: SelectedSink,
-    /// The number of rows published so far.
+    /// The number of rows published or parked so far.
     count: u64,
+    parked: u64,
     /// The bad rows that `--skip-bad` has skipped.
     skipped: BTreeSet<Identity>,
     /// The rows to skip because they are dead letters.
@@ -464,6 +469,7 @@ impl Filling<'_> {
         };
         let (driven, _) = table_session::publish(&mut session, table_rows, &mut self.sink, workers, context).await;
         self.count += session.counters().events.saturating_sub(u64::try_from(driven.end.unsettled).unwrap_or(u64::MAX));
+        self.parked += session.counters().parked;
         if let Some(failure) = driven.sink_error {
             return Err(CommandError::new(self.sink.exit(), failure));
         }

@@ -30,7 +30,7 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
         call(&shop, "wait").assert_success();
         call_on_call(&shop, "status").assert_said(10, &["status: … unknown", "[status_limited]"]);
 
-        administer("CREATE TABLE IF NOT EXISTS walpost.sequence (aggregate_id text)").unwrap();
+        administer("CREATE TABLE IF NOT EXISTS walpost.sequence (aggregate_id text PRIMARY KEY)").unwrap();
         administer(grants).unwrap();
         let status = call_on_call(&shop, "status");
         status.assert_said(0, &["status:     healthy\n", "[status_limited]"]);

@@ -27,7 +27,7 @@ fn relay_resumes_exactly_once_after_fill() {
     let rig = stopped_on(&postgres, "fill_once");
     drop_slot(&rig);
     rig.insert("lost", 0, 20);
-    rig.call(&["repair"]).assert_said(21, &["slot-missing", "repair --fill"]);
+    rig.call(&["repair"]).assert_said(21, &["state: … slot_missing", "repair --fill"]);
     rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &["rows published", "walpost run"]);
     let filled = rig.value("SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE database = current_database()");
     rig.call(&["checkpoint", "show"]).assert_said(0, &[&format!("checkpoint: {filled}"), "topic checkpoint-"]);

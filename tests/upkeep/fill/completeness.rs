@@ -62,7 +62,7 @@ fn waiting_fill_holds_no_snapshot_and_keeps_checkpoint_when_its_read_is_terminat
     assert_eq!(rig.value(&format!("SELECT count(pg_terminate_backend(pid)) {reading}")), "1");
     shared_kafka().create_topic(&topic, PARTITIONS).unwrap();
     filling.wait(LIMIT).unwrap().assert_said(12, &[wording::FILL_CHECKPOINT_KEPT, wording::FILL_RETRY]);
-    rig.call(&["repair"]).assert_said(24, &["slot-ahead", "3011 rows"]);
+    rig.call(&["repair"]).assert_said(24, &["state: … slot_ahead", "3011 rows"]);
 }
 
 #[test]

@@ -27,7 +27,9 @@ section! {
     ENVELOPE_CHANGES_PAYLOAD = "envelope_changes_payload":
         "The `envelope` placement copies Debezium, which can change a payload. Use [`[outbox.body]`](records.md).";
     PLACEHOLDER_INVALID = "placeholder_invalid":
-        "A value in `[outbox.body]` or `[outbox.headers]` is neither a constant nor [one placeholder](records.md).";
+        "A topic, a key, a header or a member of the body is not a valid [template](records.md#templates).";
+    TIME_FORMAT_DIFFERS = "time_format_differs":
+        "A field of `time_format` means something else in Python or Ruby. See [Times](records.md#times).";
     JSON_FIELD_SYNTAX = "json_field_syntax": "A JSON field is not written as `column:$.path`, or selects several values.";
     JSON_FIELD_REDACTED = "json_field_redacted": "A JSON field would publish a value that a rule redacts.";
     JSON_FUNCTION_MISSING = "json_function_missing" (Lasting):
@@ -139,7 +141,7 @@ section! {
             "Check that the relay's role can open a new connection, and run `walpost check`.");
     OUTBOX_UNROUTABLE = "outbox_unroutable": "No row of an outbox can be routed.";
     COLUMN_MISSING = "column_missing" (Lasting): "A column that the router needs is missing or not published.";
-    COLUMN_GENERATED = "column_generated" (Lasting): "A column that the router needs is generated.";
+    COLUMN_GENERATED = "column_generated" (Lasting): "A column that the router needs is generated, and not published.";
     COLUMN_TYPE_UNUSABLE = "column_type_unusable" (Lasting): "A column's type does not suit its router option.";
     TIME_ZONE_UNSET = "time_zone_unset" (Lasting):
         "A `timestamp` column is read as UTC, but the database or a writing role has another zone. Set \

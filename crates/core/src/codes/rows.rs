@@ -23,7 +23,8 @@ section! {
     OUTBOX_ROWS_DELETED = "outbox_rows_deleted":
         "Rows are deleted from the outbox. The stream has them, but a fill would not.";
     ROWS_FILTERED = "rows_filtered": "The [filters](outboxes.md#filters) exclude rows, which this relay never publishes.";
-    ROUTE_NULL = "route_null": "The route column is NULL.";
+    KEY_NULL = "key_null": "A column that `key` joins is NULL.";
+    ROUTE_NULL = "route_null": "The route column, or another that `topic` joins, is NULL.";
     ROUTE_UNLISTED = "route_unlisted": "`[outbox.topics]` does not list the row's route. Add it, or set `topic`.";
     ROUTE_REGEX_FAILED = "route_regex_failed": "`route.topic.regex` or its replacement failed on a value.";
     VALUE_MISSING = "value_missing": "A column's value did not arrive as text.";

@@ -177,6 +177,13 @@ impl Records {
         self.ranges_of(outbox.relation).filter(|range| range.scope == outbox.scope).cloned().collect()
     }
 
+    /// Returns whether the latest range of an outbox is for other settings, even if an earlier one is for today's.
+    #[must_use]
+    pub fn has_changed_scope(&self, outbox: &OutboxFacts) -> bool {
+        let latest = self.ranges_of(outbox.relation).max_by_key(|range| range.until_xid);
+        self.ranges_in_scope(outbox).is_empty() || latest.is_some_and(|range| range.scope != outbox.scope)
+    }
+
     /// Returns the oldest transaction that can have written to a table after the last check that found it intact.
     pub(super) fn checked_xid(&self, relation: Option<u32>) -> Option<i64> {
         let own = self.ranges_of(relation).filter(|range| range.scope != ANOTHER_SERVER);

@@ -111,8 +111,9 @@ impl Concern {
                         .walpost("repair --fill")
                         .text(" with --since TIME"),
                 ),
-            Self::TimeColumnNeeded => cannot_order(codes::FILL_TIME_COLUMN_NEEDED)
-                .cause(format!("track_commit_timestamp is off, and {name} has no timestamp with the expected name")),
+            Self::TimeColumnNeeded => cannot_order(codes::FILL_TIME_COLUMN_NEEDED).cause(format!(
+                "track_commit_timestamp is off or a dump was loaded, and {name} has no timestamp with the expected name"
+            )),
             Self::CommitTimesNeeded => cannot_order(codes::FILL_COMMIT_TIMES_UNKNOWN).cause(without_commit_times(name)),
             Self::OrderUndecided => cannot_order(codes::FILL_ROWS_UPDATED)
                 .cause(format!("rows of {name} may have been updated, which changes their commit times"))

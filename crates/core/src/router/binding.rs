@@ -18,7 +18,7 @@ use super::filter::{BoundFilter, Filter};
 use super::mapping::{Mapping, Missing};
 use super::placement::Target;
 use super::schedule::Schedule;
-use super::shape::{ShapedBody, ShapedCell};
+use super::shape::{Joined, ShapedBody};
 use super::time_zone::TimeZone;
 use super::topic::{Routes, TopicCache, uses_schema};
 use super::transform::{AttributeColumns, Columns};
@@ -62,7 +62,7 @@ pub struct Binding {
     pub(super) unique_id: Option<(TableName, usize)>,
     /// The column that holds the version of the envelope's schema.
     pub(super) version: Option<Slot<Column>>,
-    pub(super) key: Slot<ConvertedColumn>,
+    pub(super) key: Slot<KeySource>,
     pub(super) route: Slot<Route>,
     /// The columns of the router's transform, if it has one.
     pub(super) attributes: Option<Arc<Slot<AttributeColumns>>>,
@@ -81,12 +81,22 @@ pub(super) enum BodySource {
     Shaped(Box<ShapedBody>),
 }
 
+/// How a row's key is built.
+#[derive(Debug)]
+pub(super) enum KeySource {
+    /// From the key column, as in Debezium.
+    Converted(ConvertedColumn),
+    Joined(Joined),
+}
+
 /// How a row's topic is chosen.
 #[derive(Debug)]
 pub(super) enum Route {
     Column(Column, Arc<Routes>),
     /// The topic is fixed, and the relation has no route column.
     Fixed(Arc<str>),
+    /// The topic joins columns. The route column is there if `[outbox.topics]` lists routes.
+    Joined(Joined, Option<Column>, Arc<Routes>),
 }
 
 /// A source of headers, of the partition or of an envelope field.
@@ -102,7 +112,7 @@ pub(super) enum Placed {
     Type(Arc<str>, Slot<Column>),
     Constant(Header),
     /// A header of `[outbox.headers]`, which NULL leaves out.
-    Shaped(Arc<str>, Slot<ShapedCell>),
+    Shaped(Arc<str>, Slot<Joined>),
     /// The index of the column with a trace context.
     Trace(usize),
     /// The index of the trace column, if its baggage is passed on.
@@ -175,7 +185,7 @@ impl Binding {
         description: &Description,
         documents: &Finder<'_, '_>,
     ) -> Self {
-        let Router { mapping, connector, routes, transform } = router;
+        let Router { mapping, connector, transform, .. } = router;
         let finder = Finder::new(relation, description, router);
         let mut placed = vec![Placed::Header(Arc::from("id"), finder.header(&mapping.id_column, Role::ID))];
         placed.extend(finder.additional(mapping));
@@ -231,8 +241,8 @@ impl Binding {
             schedule: schedule.map(|column| Schedule { column, described_at: description.read_at }),
             time_zone: mapping.time_zone.clone(),
             version: version.map(|name| finder.typed(name, Role::VERSION)),
-            key: finder.converted(&mapping.key_column, Role::KEY, &connector.key),
-            route: finder.route(mapping, routes),
+            key: shape.key(),
+            route: shape.route(),
             attributes: transform.as_ref().map(|transform| Arc::new(finder.attributes(mapping, transform.columns()))),
             context: connector.context.clone(),
             topics: TopicCache::default(),

@@ -39,8 +39,8 @@ impl Router {
         name == self.mapping.payload_column || containers.iter().any(|column| column.as_deref() == Some(name))
     }
 
-    /// Returns whether only `[outbox.body]` or `[outbox.headers]` uses a name. They read a JSON field from
-    /// its document themselves, so it may have any JSON type.
+    /// Returns whether only templates use a name. They read a JSON field from its document themselves,
+    /// so it may have any JSON type.
     #[must_use]
     pub fn is_only_in_shape(&self, name: &str) -> bool {
         let is_used_otherwise = self.required_names().contains(&name) || self.optional_names().any(|used| used == name);

@@ -100,7 +100,7 @@ pub struct Mapping {
     pub option_keys: Vec<(&'static str, &'static str)>,
     /// Only the rows that pass all these filters are published.
     pub filters: Vec<Filter>,
-    /// The body and the headers that the configuration defines.
+    /// The parts of a record that the configuration builds from templates.
     pub shape: Shape,
     /// What happens to a route before the router's replacement gets it.
     pub route_mapping: RouteMapping,

@@ -47,7 +47,8 @@ impl Mapping {
     }
 
     /// Returns whether the value is an envelope, which is the case if any column has the `envelope` placement.
-    pub(super) fn is_enveloped(&self) -> bool {
+    #[must_use]
+    pub fn is_enveloped(&self) -> bool {
         self.placements.iter().any(Placement::is_envelope)
     }
 

@@ -23,8 +23,8 @@ impl Router {
     /// Returns which rows of one key keep their order.
     #[must_use]
     pub fn order_scope(&self) -> OrderScope {
-        // A route that is not listed yet may later get any topic.
-        let may_join_any_topic = self.mapping.route_mapping.rejects_unlisted;
+        // A route that is not listed yet may later get any topic, and so may one that is joined with another column.
+        let may_join_any_topic = self.mapping.route_mapping.rejects_unlisted || self.mapping.shape.topic.is_some();
         if self.mapping.orders_across_topics || may_join_any_topic || self.routes.only_topic().is_some() {
             OrderScope::Key
         } else if self.routes.has_distinct_topics() {
@@ -49,6 +49,8 @@ impl Router {
     #[must_use]
     pub fn is_unroutable(&self, route: Option<&[u8]>) -> bool {
         match route {
+            // The route alone does not decide, and the whole key shares an order anyway.
+            _ if self.mapping.shape.topic.is_some() => false,
             Some(_) => self.topic_of(route).is_none(),
             None => self.routes.only_topic().is_none(),
         }
@@ -66,9 +68,12 @@ impl Router {
         }
     }
 
-    /// Returns the topic of a route, if it has one. A sample name stands in for `${schema}`.
+    /// Returns the topic of a route, if that alone gives it one. A sample name stands in for `${schema}`.
     #[must_use]
     pub fn topic_of(&self, route: Option<&[u8]>) -> Option<Arc<str>> {
+        if self.mapping.shape.topic.is_some() {
+            return self.routes.listed_topic(route).map(Arc::from);
+        }
         self.routes.topic(route?, &mut TopicCache::default()).ok()
     }
 }

@@ -1,9 +1,10 @@
-//! Describes a record's body and headers, as `[outbox.body]` and `[outbox.headers]` define them.
+//! Describes the parts of a record that the configuration builds from [templates](super::template).
 //!
 //! A shape has only constants and columns, so a row gives the same bytes whenever it is routed.
 
 mod body;
 mod cell;
+mod joined;
 
 use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -11,42 +12,37 @@ use std::sync::Arc;
 
 pub(super) use self::body::{Node, ShapedBody};
 pub(super) use self::cell::{Form, ShapedCell};
+pub(super) use self::joined::{Joined, JoinedPart};
+use super::template::Template;
 
 /// The parts of a record that the configuration defines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shape {
     /// The members of the body, in order. Without them, the body is the payload.
-    pub body: Option<Vec<(String, Template)>>,
+    pub body: Option<Vec<(String, Member)>>,
     /// Whether the payload's own members come first.
     pub merges_payload: bool,
-    /// The headers that come from a column.
-    pub headers: Vec<(String, Placeholder)>,
-    /// The format of the times in both.
+    /// The headers that have a placeholder.
+    pub headers: Vec<(String, Template)>,
+    /// The key, if it has more than the key column. Order still rests on that column.
+    pub key: Option<Template>,
+    /// The topic of the routes that `[outbox.topics]` does not list, if it has another column than the route.
+    pub topic: Option<Template>,
+    /// The format of the times in all of them.
     pub time_format: Option<TimeFormat>,
 }
 
 /// A value of the body.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Template {
+pub enum Member {
     /// This JSON text.
     Constant(String),
-    /// A row's value.
-    Column(Placeholder),
+    /// A string. A placeholder that stands alone keeps its JSON type.
+    Template(Template),
     /// An object with these members.
-    Object(Vec<(String, Template)>),
+    Object(Vec<(String, Member)>),
     /// An array.
-    List(Vec<Template>),
-}
-
-/// A `{name}` with its modifiers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Placeholder {
-    /// The name of a column or a JSON field.
-    pub name: String,
-    /// `|text`: whether the value becomes a string.
-    pub is_text: bool,
-    /// `|optional`: whether NULL leaves the value out.
-    pub is_optional: bool,
+    List(Vec<Member>),
 }
 
 impl Shape {
@@ -54,26 +50,27 @@ impl Shape {
     #[must_use]
     pub fn body_names(&self) -> Vec<&str> {
         let mut names = Vec::new();
-        for (_, template) in self.body.iter().flatten() {
-            template.add_names(&mut names);
+        for (_, member) in self.body.iter().flatten() {
+            member.add_names(&mut names);
         }
         names
     }
 
-    /// Returns the names that the body and the headers read, once for each use.
+    /// Returns the names that all its templates read, once for each use.
     #[must_use]
     pub fn names(&self) -> Vec<&str> {
         let mut names = self.body_names();
-        names.extend(self.headers.iter().map(|(_, placeholder)| placeholder.name.as_str()));
+        let headers = self.headers.iter().map(|(_, template)| template);
+        names.extend(headers.chain(&self.key).chain(&self.topic).flat_map(Template::names));
         names
     }
 }
 
-impl Template {
+impl Member {
     fn add_names<'a>(&'a self, names: &mut Vec<&'a str>) {
         match self {
             Self::Constant(_) => {}
-            Self::Column(placeholder) => names.push(&placeholder.name),
+            Self::Template(template) => names.extend(template.names()),
             Self::Object(members) => {
                 for (_, member) in members {
                     member.add_names(names);

@@ -6,6 +6,7 @@ mod errors;
 mod extensions;
 mod records;
 mod shapes;
+mod templates;
 mod topics;
 
 use bytes::Bytes;

@@ -1,11 +1,14 @@
 //! Maps the value of the route column to a topic name, and caches the results.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::mapping::{DEFAULT_REGEX, Mapping};
+use super::template::Part;
 use crate::codes;
 use crate::connect::java_regex::{Pattern, RegexError, Replacement, StepLimit};
+use crate::diagnostics::row_error::RowError;
 use crate::problem::Problem;
 use crate::util::options::OptionError;
 use crate::util::quotable::is_quotable;
@@ -17,7 +20,10 @@ const SCHEMA: &str = "${schema}";
 /// Returns whether the topic depends on the table's schema. A regex group of the same name takes precedence.
 #[must_use]
 pub fn uses_schema(mapping: &Mapping) -> bool {
-    mapping.topic_replacement.contains(SCHEMA) && !mapping.route_regex.contains("(?<schema>")
+    match &mapping.shape.topic {
+        Some(template) => template.parts.contains(&Part::Schema),
+        None => mapping.topic_replacement.contains(SCHEMA) && !mapping.route_regex.contains("(?<schema>"),
+    }
 }
 
 /// `[outbox.topics]` and `{route|lower}`. With either, several routes can share a topic.
@@ -80,6 +86,8 @@ pub(super) struct Routes {
     /// The fixed topic, if the pattern is the default and the replacement refers to no capture group. A value that
     /// contains a line terminator does not match the pattern, so it does not go to this topic.
     only: Option<Arc<str>>,
+    /// Whether the topic joins columns, so that a route alone does not determine it.
+    is_joined: bool,
 }
 
 impl Routes {
@@ -111,8 +119,11 @@ impl Routes {
             return Err(OptionError::new("route.topic.replacement", reason.clone()));
         }
         let is_default = mapping.route_regex == DEFAULT_REGEX;
+        let is_joined = mapping.shape.topic.is_some();
         let fixed = match &replacement {
-            Ok(replacement) if is_default && mapping.route_mapping.topics.is_empty() => replacement.fixed(),
+            Ok(replacement) if is_default && !is_joined && mapping.route_mapping.topics.is_empty() => {
+                replacement.fixed()
+            }
             _ => None,
         };
         let fixed = fixed.and_then(|topic| renamed(rename.as_deref(), topic.to_owned()).ok());
@@ -124,7 +135,7 @@ impl Routes {
             }
             None => None,
         };
-        Ok(Self { rename, listed: mapping.route_mapping.clone(), pattern, replacement, is_default, only })
+        Ok(Self { rename, listed: mapping.route_mapping.clone(), pattern, replacement, is_default, only, is_joined })
     }
 
     /// Returns the topic if the options send every value to the same one.
@@ -134,7 +145,7 @@ impl Routes {
 
     /// Returns whether each value is certain to have a topic of its own.
     pub(super) fn has_distinct_topics(&self) -> bool {
-        self.is_default && self.rename.is_none() && self.only.is_none() && self.listed.is_empty()
+        self.is_default && !self.is_joined && self.rename.is_none() && self.only.is_none() && self.listed.is_empty()
     }
 
     /// Returns a warning if the replacement is invalid. `new` allows that when the pattern matches only some values.
@@ -205,17 +216,55 @@ impl Routes {
         if let Some(topic) = cache.topics.get(value) {
             return Ok(Arc::clone(topic));
         }
-        let text = std::str::from_utf8(value)
-            .map_err(|_| Problem::new(codes::TOPIC_NAME_INVALID, "is not valid UTF-8, so the row has no topic"))?;
-        let topic = renamed(self.rename.as_deref(), self.mapped_name(text)?)?;
+        self.checked(value, self.mapped_name(as_text(value)?)?, cache)
+    }
+
+    /// Returns the topic of a row whose topic joins columns. `render` joins them, unless the route is listed.
+    pub(super) fn joined_topic(
+        &self,
+        route: Option<&[u8]>,
+        render: impl FnOnce() -> Result<Vec<u8>, RowError>,
+        cache: &mut TopicCache,
+    ) -> Result<Arc<str>, RowError> {
+        let name: Cow<'_, [u8]> = match self.listed_topic(route) {
+            Some(topic) => topic.as_bytes().into(),
+            None => render()?.into(),
+        };
+        if let Some(topic) = cache.topics.get(&*name) {
+            return Ok(Arc::clone(topic));
+        }
+        let topic = as_text(&name).and_then(|text| self.checked(&name, text.to_owned(), cache));
+        topic.map_err(|problem| RowError::new(Problem { what: format!("outbox.topic {}", problem.what), ..problem }))
+    }
+
+    /// Returns the topic that `[outbox.topics]` lists for a route.
+    pub(super) fn listed_topic(&self, route: Option<&[u8]>) -> Option<&str> {
+        self.listed.topics.get(std::str::from_utf8(route?).ok()?).map(String::as_str)
+    }
+
+    /// Renames and validates the name that `value` has given, and caches the result.
+    fn checked(&self, value: &[u8], name: String, cache: &mut TopicCache) -> Result<Arc<str>, Problem> {
+        let topic = renamed(self.rename.as_deref(), name)?;
         match topic_name::broken_rule(&topic) {
             None => Ok(cache.insert(value, topic)),
             Some(rule) => {
-                Err(Problem::new(codes::TOPIC_NAME_INVALID, format!("routes the row to {}", invalid_topic(&topic)))
-                    .cause(rule))
+                let what = format!("routes the row to {}", invalid_topic(&topic));
+                let problem = Problem::new(codes::TOPIC_NAME_INVALID, what).cause(rule);
+                Err(match topic.rsplit_once("/topics/").filter(|_| is_quotable(&topic)) {
+                    Some((project, _)) if project.starts_with("projects/") => problem.hint(format!(
+                        "for Pub/Sub's full names, set regex_router = {{ regex = \"{project}/topics/(.+)\", \
+                         replacement = \"$1\" }}"
+                    )),
+                    _ => problem,
+                })
             }
         }
     }
+}
+
+fn as_text(value: &[u8]) -> Result<&str, Problem> {
+    std::str::from_utf8(value)
+        .map_err(|_| Problem::new(codes::TOPIC_NAME_INVALID, "is not valid UTF-8, so the row has no topic"))
 }
 
 fn renamed(rename: Option<&Rename>, topic: String) -> Result<String, Problem> {

@@ -12,6 +12,8 @@ const GIVE_CREDENTIALS: &str = "on Google Cloud, attach a service account to the
                                 GOOGLE_APPLICATION_CREDENTIALS to a file of credentials";
 const ALLOW_IMPERSONATION: &str = "grant the caller roles/iam.serviceAccountTokenCreator on the service account, or \
                                    roles/iam.workloadIdentityUser for federation";
+const ENABLE_API: &str = "enable iamcredentials.googleapis.com in the project of the credentials";
+const ALLOW_QUOTA_PROJECT: &str = "grant the caller roles/serviceusage.serviceUsageConsumer on its quota project";
 const RENEW: &str = "check that the credentials have not expired or been revoked, and that the clock is right";
 const CHECK_NETWORK: &str = "check that the files and servers that the credentials name are reachable";
 const CHECK_ADDRESSES: &str = "check the addresses in the credentials, and that no proxy answers in their place";
@@ -54,6 +56,8 @@ pub(super) fn of_request(source: &Source, error: Cause<'_>, is_temporary: bool) 
         let text = whole_text(error);
         let code = CODES.iter().find(|code| text.contains(**code)).map(|code| format!(" ({code})"));
         let remedy = match status {
+            403 if text.contains("SERVICE_DISABLED") => ENABLE_API,
+            403 if text.contains("USER_PROJECT_DENIED") => ALLOW_QUOTA_PROJECT,
             403 => ALLOW_IMPERSONATION,
             400 | 401 => RENEW,
             408 | 429 | 500.. => WAIT,

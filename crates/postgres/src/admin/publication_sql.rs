@@ -6,7 +6,8 @@ use walpost_core::table::TableName;
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
 
 /// Returns the statement that creates an insert-only publication for `tables`.
-pub(crate) fn create(name: &str, tables: &[&TableName]) -> String {
+#[must_use]
+pub fn create(name: &str, tables: &[&TableName]) -> String {
     let tables = if tables.is_empty() { String::new() } else { format!(" FOR TABLE {}", table_list(tables)) };
     format!(
         "CREATE PUBLICATION {}{tables} WITH (publish = 'insert', publish_via_partition_root = true)",

@@ -337,6 +337,8 @@ impl ConnectionSettings {
     /// Returns the configured server options, followed by walpost's own (`ours`), which therefore take precedence.
     pub(crate) fn options_with(&self, ours: &str) -> String {
         match &self.options {
+            // Supavisor reads this as a query string, so anything after it would change the tenant's name.
+            Some(options) if ours.is_empty() || options.starts_with("reference=") => options.clone(),
             Some(options) => format!("{options} {ours}"),
             None => ours.to_owned(),
         }

@@ -144,8 +144,10 @@ impl fmt::Display for Phase {
 }
 
 impl ServerError {
+    /// PgBouncer refuses them with 08P01, Neon's proxy with XX000, and RDS Proxy with 0A000.
     fn is_refusal_of_options(&self) -> bool {
-        self.sqlstate.as_deref() == Some("08P01") && self.message.contains("startup parameter")
+        matches!(self.sqlstate.as_deref(), Some("08P01" | "XX000" | "0A000"))
+            && ["startup parameter", "command-line options"].iter().any(|words| self.message.contains(words))
     }
 
     /// Returns the error with which walpost's own SQL would raise this problem.
@@ -271,10 +273,12 @@ impl Error {
         self.sqlstate() == Some("42501")
     }
 
-    /// Returns whether a pooler has refused the login because of the start-up options.
+    /// Returns whether the start-up options explain this refusal, given that a login without them has just worked.
     #[must_use]
     pub fn is_refusal_of_options(&self) -> bool {
-        matches!(self, Self::Server { error, .. } if error.is_refusal_of_options())
+        // A full server, a shutdown and an expired password refuse any login.
+        let refuses_all = |sqlstate: &str| ["53", "57", "28"].iter().any(|class| sqlstate.starts_with(class));
+        matches!(self, Self::Server { phase: Phase::Connecting, .. }) && !self.sqlstate().is_some_and(refuses_all)
     }
 
     /// Returns whether the session is gone. The server's last message (`admin_shutdown`) can answer the next statement.

@@ -184,7 +184,7 @@ impl Session {
             }
         }
         gate.set(true);
-        let (peer, checks_client) = session.identify_peer(settings.application_name()).await?;
+        let (peer, checks_client) = session.identify_peer().await?;
         session.peer = peer;
         if checks_client {
             session.local_settings = Some(pooled::with_client_check(statement_timeout));

@@ -76,6 +76,7 @@ pub fn reference_table() -> Table {
         name: name.to_owned(),
         type_name: type_name.to_owned(),
         is_generated: false,
+        is_publishable: true,
     });
     let described = COLUMNS.map(|(name, _, type_id, type_modifier)| ColumnDescription {
         name: name.to_owned(),

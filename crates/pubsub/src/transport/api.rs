@@ -15,6 +15,7 @@ use walpost_sink::{ErrorKind, SendError};
 use super::classify::{self, Refusal};
 use super::encoding::{Encoded, request_body};
 use super::options::Options;
+use super::resources::Topic;
 
 /// The largest answer is a topic or a subscription with its transforms.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -56,7 +57,23 @@ impl Api {
         match self.call::<Published>(Method::POST, &path, request_body(messages)).await? {
             Ok(published) if published.message_ids.len() == messages.len() => Ok(()),
             Ok(_) => Err(classify::foreign_answer(&self.options, StatusCode::OK)),
-            Err(refusal) => Err(refusal.to_error(&self.options, topic)),
+            Err(refusal) => {
+                let error = refusal.to_error(&self.options, topic);
+                if error.kind == ErrorKind::Rejected && !refusal.is_about_message() {
+                    self.ensure_schema_exists(topic).await?;
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// A topic whose schema was deleted refuses every message, with the same status as for a bad one.
+    async fn ensure_schema_exists(&self, name: &str) -> Result<(), SendError> {
+        match self.get::<Topic>(&self.options.resource(name)).await? {
+            Ok(topic) if topic.has_deleted_schema() => Err(classify::deleted_schema(&self.options, name)),
+            Ok(_) => Ok(()),
+            Err(refusal) if refusal.is_missing_permission() => Ok(()),
+            Err(refusal) => Err(refusal.to_error(&self.options, name)),
         }
     }
 

@@ -1,8 +1,6 @@
 //! Finds what would block, discard or reorder events. Pub/Sub acknowledges a message even if nothing will keep it.
 
 use futures_util::{StreamExt as _, stream};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
@@ -13,9 +11,10 @@ use walpost_sink::{
 };
 
 use super::api::Api;
-use super::classify::{Refusal, allow_publishing, seek_command, subscribe_command};
+use super::classify::{Refusal, allow_publishing, deleted_schema, seek_command, subscribe_command};
 use super::encoding::{TOPIC_RULE, is_topic};
-use super::options::{Options, is_region};
+use super::options::{Options, region_of_host};
+use super::resources::{Subscription, SubscriptionNames, Topic, is_any_enabled, seconds};
 
 const SUBJECT: &str = "sink.pubsub";
 
@@ -26,53 +25,6 @@ const OPEN_CHECKS: usize = 8;
 const MAX_SUBSCRIPTIONS: usize = 20;
 
 const ALLOW_READING: &str = "grant walpost's account roles/pubsub.viewer on the topic and its subscriptions";
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Topic {
-    message_retention_duration: Option<String>,
-}
-
-impl Topic {
-    /// Returns for how many seconds it keeps its messages.
-    fn retention(&self) -> u64 {
-        seconds(self.message_retention_duration.as_deref()).unwrap_or_default()
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SubscriptionNames {
-    #[serde(default)]
-    subscriptions: Vec<String>,
-    #[serde(default)]
-    next_page_token: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Subscription {
-    enable_message_ordering: bool,
-    /// A detached subscription receives nothing.
-    detached: bool,
-    filter: String,
-    message_retention_duration: Option<String>,
-    expiration_policy: Option<ExpirationPolicy>,
-    bigquery_config: Option<Export>,
-    cloud_storage_config: Option<Export>,
-}
-
-#[derive(Deserialize)]
-struct ExpirationPolicy {
-    /// Absent if the subscription never expires.
-    ttl: Option<IgnoredAny>,
-}
-
-#[derive(Deserialize)]
-struct Export {
-    #[serde(alias = "bucket")]
-    table: Option<IgnoredAny>,
-}
 
 pub(super) async fn findings(api: &Api, topics: &[String]) -> Result<Vec<Finding>, SendError> {
     let mut findings = Vec::from_iter(of_endpoint(&api.options));
@@ -153,23 +105,16 @@ fn of_endpoint(options: &Options) -> Option<Finding> {
             "for Google's service, use https, and unset PUBSUB_EMULATOR_HOST",
         ));
     }
-    let Some(name) = host.strip_suffix(".googleapis.com") else {
+    if !host.ends_with(".googleapis.com") {
         let note = format!("walpost cannot see whether {origin} leads to one region, which the order of a key needs");
         return Some(untested(SUBJECT, &note, "make it forward to REGION-pubsub.googleapis.com"));
-    };
-    if has_region(name) {
+    }
+    if region_of_host(&host).is_some() {
         return None;
     }
     let warning =
         format!("{origin} has no region, so the events of a key can reach different regions and lose their order");
     Some(unsafe_setting(SUBJECT, &warning, "set sink.pubsub.region, and remove any sink.pubsub.endpoint"))
-}
-
-/// Recognizes `REGION-pubsub` and `pubsub.REGION.rep`.
-fn has_region(name: &str) -> bool {
-    let locational = name.strip_suffix("-pubsub");
-    let regional = name.strip_prefix("pubsub.").and_then(|rest| rest.strip_suffix(".rep"));
-    locational.or(regional).is_some_and(is_region)
 }
 
 async fn of_topic(api: &Api, name: &str) -> Result<Vec<Finding>, SendError> {
@@ -200,10 +145,45 @@ async fn of_topic(api: &Api, name: &str) -> Result<Vec<Finding>, SendError> {
         },
     }
     match topic {
-        Ok(topic) => findings.extend(of_subscriptions(api, name, &topic).await?),
+        Ok(topic) => {
+            findings.extend(of_settings(options, name, &topic));
+            findings.extend(of_subscriptions(api, name, &topic).await?);
+        }
         Err(refusal) => findings.push(unread(&resource, WHETHER_KEPT, &refusal)),
     }
     Ok(findings)
+}
+
+fn of_settings(options: &Options, name: &str, topic: &Topic) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if topic.has_deleted_schema() {
+        findings.push(Finding::of(Severity::Error, SUBJECT, deleted_schema(options, name).message).of_topic(name));
+    }
+    // See "Message storage policy issues" in Google's "Troubleshooting a standard topic".
+    let allowed = topic.allowed_regions();
+    let remedy = format!("publish in one of these regions: {}", allowed.join(", ").escape_debug());
+    match options.region() {
+        _ if allowed.is_empty() => {}
+        Some(region) if allowed.iter().any(|allowed| allowed == region) => {}
+        Some(region) => {
+            let error =
+                format!("the topic {name} may not store messages in {region}, so it refuses each one with a key");
+            findings.push(closed_route(SUBJECT, &error, remedy).of_topic(name));
+        }
+        None => {
+            let note = "it has a storage policy, and walpost cannot see the endpoint's region";
+            findings.push(untested(&options.resource(name), note, remedy));
+        }
+    }
+    if is_any_enabled(&topic.message_transforms) {
+        findings.push(transforming(&options.resource(name)));
+    }
+    findings
+}
+
+fn transforming(resource: &str) -> Finding {
+    let note = "it has a message transform, which can change or drop events after Pub/Sub has acknowledged them";
+    Finding::note(codes::DESTINATION_UNSAFE, resource, note, "check that the transform keeps each event that is needed")
 }
 
 const WHETHER_KEPT: &str = "whether a subscription keeps its events, which Pub/Sub otherwise discards";
@@ -249,7 +229,7 @@ async fn of_subscriptions(api: &Api, name: &str, topic: &Topic) -> Result<Vec<Fi
             Ok(subscription) if subscription.detached => {}
             Ok(subscription) => {
                 readers.add(&subscription);
-                findings.extend(of_subscription(name, &subscription, topic_retention));
+                findings.extend(of_subscription(&api.options, name, &subscription, topic_retention));
             }
             // It was deleted after it was listed.
             Err(refusal) if refusal.status == "NOT_FOUND" => {}
@@ -310,12 +290,10 @@ impl Readers {
     }
 }
 
-fn of_subscription(name: &str, subscription: &Subscription, topic_retention: u64) -> Vec<Finding> {
+fn of_subscription(options: &Options, name: &str, subscription: &Subscription, topic_retention: u64) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let exports = [&subscription.bigquery_config, &subscription.cloud_storage_config];
-    let is_export = exports.into_iter().flatten().any(|export| export.table.is_some());
     // An export has no subscriber that could act on events in the wrong order.
-    if !subscription.enable_message_ordering && !is_export {
+    if !subscription.enable_message_ordering && !subscription.is_export() {
         let warning = "it has no message ordering, so its subscribers can receive a key's events out of order";
         let remedy = "ordering cannot be added later, so create another subscription with --enable-message-ordering. \
                       Move the subscribers to it once they have drained this one";
@@ -327,7 +305,11 @@ fn of_subscription(name: &str, subscription: &Subscription, topic_retention: u64
         let warning = format!("it discards events that are not acknowledged within {retention} seconds");
         findings.push(unsafe_setting(name, &warning, "raise its --message-retention-duration to 7d"));
     }
-    if subscription.expiration_policy.as_ref().is_some_and(|policy| policy.ttl.is_some()) {
+    if is_any_enabled(&subscription.message_transforms) {
+        findings.push(transforming(name));
+    }
+    // An emulator shows no policy, and deletes nothing.
+    if subscription.expires() && !options.is_emulator() {
         let note = "Pub/Sub deletes it, with its events, when no subscriber has used it for its expiration period";
         findings.push(Finding::note(codes::DESTINATION_UNSAFE, name, note, "update it with --expiration-period never"));
     }
@@ -343,16 +325,30 @@ fn subscription_path(name: &str) -> Option<String> {
     Some(name.replace('%', "%25").replace('+', "%2B"))
 }
 
-/// Reads a duration such as `600s` or `600.5s`.
-fn seconds(duration: Option<&str>) -> Option<u64> {
-    duration?.strip_suffix('s')?.split('.').next()?.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use walpost_sink::Values;
 
     use super::*;
+
+    #[test]
+    fn settings_that_refuse_or_drop_events_are_reported() {
+        let values = Values::from([("project", "shop"), ("concurrency", "1"), ("region", "us-east1")]);
+        let options = Options::new(&values, None).unwrap();
+        let policy = |region| format!(r#"{{"messageStoragePolicy": {{"allowedPersistenceRegions": ["{region}"]}}}}"#);
+        for (json, expected) in [
+            (r#"{"schemaSettings": {"schema": "_deleted-schema_"}}"#, Some(Severity::Error)),
+            (&policy("europe-west3"), Some(Severity::Error)),
+            (&policy("us-east1"), None),
+            (r#"{"messageTransforms": [{"javascriptUdf": {}}]}"#, Some(Severity::Note)),
+            (r#"{"messageTransforms": [{"disabled": true}]}"#, None),
+        ] {
+            let findings = of_settings(&options, "orders", &serde_json::from_str(json).unwrap());
+            assert_eq!(findings.first().map(|finding| finding.severity), expected, "{json}");
+        }
+        let expires = |json| serde_json::from_str::<Subscription>(json).unwrap().expires();
+        assert!(expires("{}") && !expires(r#"{"expirationPolicy": {}}"#));
+    }
 
     #[test]
     fn endpoint_without_a_region_gets_a_warning() {

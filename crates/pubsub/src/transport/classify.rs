@@ -40,6 +40,11 @@ impl Refusal {
         self.status == "PERMISSION_DENIED" && matches!(self.reason.as_deref(), None | Some("IAM_PERMISSION_DENIED"))
     }
 
+    /// Returns whether it names a message that does not match the schema, as `INVALID_JSON_AVRO_MESSAGE` does.
+    pub(super) fn is_about_message(&self) -> bool {
+        self.reason.as_deref().is_some_and(|reason| reason.ends_with("_MESSAGE"))
+    }
+
     /// Returns what it means for a request to publish.
     pub(super) fn to_error(&self, options: &Options, topic: &str) -> SendError {
         let closed = |hint: &str| (ErrorKind::RouteClosed, Hint::new(hint));
@@ -47,11 +52,20 @@ impl Refusal {
             (_, Some("SERVICE_DISABLED")) => closed("enable pubsub.googleapis.com in the project of the credentials"),
             (_, Some("ACCESS_TOKEN_SCOPE_INSUFFICIENT")) => closed("give the VM the access scope cloud-platform"),
             (_, Some("CONSUMER_INVALID" | "RESOURCE_PROJECT_INVALID")) => closed("correct sink.pubsub.project"),
+            (_, Some("USER_PROJECT_DENIED")) => closed(
+                "grant walpost's account roles/serviceusage.serviceUsageConsumer on its quota project, or remove that \
+                 project from the credentials and from GOOGLE_CLOUD_QUOTA_PROJECT",
+            ),
+            (_, Some("BILLING_DISABLED")) => closed("enable billing for the project"),
+            (_, Some("SECURITY_POLICY_VIOLATED")) => {
+                closed("let the perimeter of VPC Service Controls admit the relay")
+            }
             ("INVALID_ARGUMENT", _) => {
                 (ErrorKind::Rejected, "correct the row; it may not match the topic's schema or its transforms".into())
             }
             ("NOT_FOUND", _) => (ErrorKind::RouteClosed, create_topic(options, topic)),
-            ("PERMISSION_DENIED", _) => (ErrorKind::RouteClosed, allow_publishing(options, topic)),
+            _ if self.is_missing_permission() => (ErrorKind::RouteClosed, allow_publishing(options, topic)),
+            ("PERMISSION_DENIED", _) => closed("look this reason up in Google's list, google.api.ErrorReason"),
             ("FAILED_PRECONDITION", _) => closed(
                 "check the project's billing, the topic's encryption key, and that its storage policy allows \
                         the region",
@@ -85,6 +99,12 @@ fn constant(value: &Value) -> Option<String> {
     let is_constant =
         (1..=63).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
     is_constant.then(|| text.to_owned())
+}
+
+pub(super) fn deleted_schema(options: &Options, topic: &str) -> SendError {
+    let what = format!("the schema of the Pub/Sub topic {topic} was deleted, so the topic refuses every message");
+    let clear = format!("gcloud pubsub topics update {topic} --project {} --clear-schema-settings", options.project);
+    SendError::new(ErrorKind::RouteClosed, what).hint(Hint::new("give it another schema, or none: ").shell(clear))
 }
 
 /// Returns the hint for a missing topic. A relay that may not read the subscriptions publishes as soon as the topic
@@ -201,6 +221,20 @@ mod tests {
             let refusal = Refusal::parse(StatusCode::from_u16(code).unwrap(), None, body.to_string().as_bytes());
             let error = refusal.unwrap().to_error(&options(), "orders");
             assert!(error.kind == kind && !error.message.to_string().contains("secret"), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_missing_role_gets_the_hint_to_grant_one_on_the_topic() {
+        for (reason, word) in [
+            ("IAM_PERMISSION_DENIED", "roles/pubsub.publisher"),
+            ("USER_PROJECT_DENIED", "quota project"),
+            ("LOCATION_POLICY_VIOLATED", "ErrorReason"),
+        ] {
+            let body = json!({"error": {"status": "PERMISSION_DENIED", "details": [{"reason": reason}]}});
+            let refusal = Refusal::parse(StatusCode::FORBIDDEN, None, body.to_string().as_bytes()).unwrap();
+            let hint = refusal.to_error(&options(), "orders").message.hint.to_string();
+            assert!(hint.contains(word) && hint.contains("gcloud") == refusal.is_missing_permission(), "{hint}");
         }
     }
 

@@ -116,7 +116,9 @@ fn attribute_value<'a>(name: &str, value: &'a [u8]) -> Result<&'a str, SendError
     if name.is_empty() || name.len() > MAX_NAME_BYTES {
         return unfit("needs a name of 1 to 256 bytes to be a Pub/Sub attribute");
     }
-    if name.as_bytes().get(..4).is_some_and(|start| start.eq_ignore_ascii_case(b"goog")) {
+    let is_reserved = name.as_bytes().get(..4).is_some_and(|start| start.eq_ignore_ascii_case(b"goog"));
+    // Google's own clients send attributes such as googclient_traceparent.
+    if is_reserved && !name.starts_with("googclient_") {
         return unfit("starts with \"goog\", which Pub/Sub reserves");
     }
     if value.len() > MAX_VALUE_BYTES {
@@ -152,9 +154,10 @@ mod tests {
     use walpost_core::position::{Identity, Timeline};
     use walpost_core::protocol::lsn::Lsn;
     use walpost_core::record::{Header, Record};
-    use walpost_sink::ErrorKind;
+    use walpost_sink::{Destination as _, ErrorKind, Values};
 
     use super::*;
+    use crate::transport::options::Options;
 
     fn message(change: impl FnOnce(&mut Record)) -> Message {
         let mut record = Record {
@@ -218,6 +221,23 @@ mod tests {
         for message in unfit {
             assert_eq!(encode(&message).err().unwrap().kind, ErrorKind::Unfit);
         }
+    }
+
+    #[test]
+    fn trace_context_never_fails_its_event() {
+        let values = Values::from([("project", "shop"), ("region", "us-east1"), ("concurrency", "1")]);
+        let destination = Options::new(&values, None).unwrap();
+        let traced = |others: usize, state: usize| {
+            let message = message(|record| {
+                record.headers.extend((0..others).map(|n| header(&format!("googclient_{n}"), "")));
+                record.headers.extend([header("traceparent", "00"), header("tracestate", "s".repeat(state))]);
+            });
+            destination.fit(message).map(|fitted| fitted.record.headers.len() - others).ok()
+        };
+        assert_eq!(
+            [traced(0, 1024), traced(0, 1025), traced(100, 1), traced(101, 1)],
+            [Some(2), Some(1), Some(0), None]
+        );
     }
 
     #[test]

@@ -16,6 +16,7 @@ pub(super) const EMULATOR_VARIABLE: &str = "PUBSUB_EMULATOR_HOST";
 pub(super) struct Options {
     pub(super) project: String,
     pub(super) endpoint: Uri,
+    configured_region: Option<String>,
     /// `None` for an emulator. It outlives the connections, and so does its token.
     pub(super) login: Option<Login>,
     pub(super) network: Network,
@@ -54,6 +55,7 @@ impl Options {
         Ok(Self {
             project: project.to_owned(),
             endpoint,
+            configured_region: values.text("region").map(str::to_owned),
             login: is_encrypted.then(|| Login::new(Service::PubSub, file)),
             network: values.network()?,
             concurrency,
@@ -65,6 +67,11 @@ impl Options {
     /// Returns the endpoint without a final slash.
     pub(super) fn origin(&self) -> String {
         self.endpoint.to_string().trim_end_matches('/').to_owned()
+    }
+
+    /// Returns the region that receives the requests, if it is known.
+    pub(super) fn region(&self) -> Option<&str> {
+        self.endpoint.host().and_then(region_of_host).or(self.configured_region.as_deref())
     }
 
     pub(super) fn is_emulator(&self) -> bool {
@@ -113,8 +120,15 @@ fn is_project(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.len() <= 255 && name.bytes().all(is_allowed)
 }
 
+/// Recognizes `REGION-pubsub.googleapis.com` and `pubsub.REGION.rep.googleapis.com`.
+pub(super) fn region_of_host(host: &str) -> Option<&str> {
+    let name = host.strip_suffix(".googleapis.com")?;
+    let regional = name.strip_prefix("pubsub.").and_then(|rest| rest.strip_suffix(".rep"));
+    name.strip_suffix("-pubsub").or(regional).filter(|region| is_region(region))
+}
+
 /// A region is like `europe-west1`. A zone has a further part.
-pub(super) fn is_region(name: &str) -> bool {
+fn is_region(name: &str) -> bool {
     let Some((area, place)) = name.split_once('-') else { return false };
     let direction = place.trim_end_matches(|last: char| last.is_ascii_digit());
     let is_word = |word: &str| (1..=20).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_lowercase());

@@ -18,6 +18,9 @@ use super::options::Options;
 /// It also identifies a returned message, which has no delivery tag.
 pub(super) const DEDUPLICATION_HEADER: &str = "walpost-deduplication-id";
 
+/// Ten years.
+const MAX_EXPIRATION_MS: u64 = 315_360_000_000;
+
 /// With these, a row could send its event to other queues, or make the broker take it for a dead-letter cycle.
 const BROKER_HEADERS: [&str; 3] = ["CC", "BCC", "x-death"];
 
@@ -82,7 +85,35 @@ fn properties(options: &Options, message: &Message, id: &str) -> Result<AMQPProp
     {
         properties = properties.with_type(kind);
     }
+    for name in &options.named_headers {
+        if let Some(value) = headers.get(name.as_str()) {
+            properties = with_named(properties, name, value)?;
+        }
+    }
     Ok(properties)
+}
+
+/// Sets the property with a header's name, if there is one.
+fn with_named(properties: AMQPProperties, name: &str, value: &[u8]) -> Result<AMQPProperties, SendError> {
+    let unfit = |problem| SendError::unfit_header(name, problem);
+    let text = str::from_utf8(value).ok();
+    let short =
+        || text.and_then(|text| ShortString::try_new(text).ok()).ok_or(unfit("is not a text of up to 255 bytes"));
+    Ok(match name {
+        "correlation_id" => properties.with_correlation_id(short()?),
+        "reply_to" => properties.with_reply_to(short()?),
+        "priority" => {
+            let priority = text.and_then(|text| text.parse().ok());
+            properties.with_priority(priority.ok_or(unfit("is not a number from 0 to 255"))?)
+        }
+        "expiration" => {
+            // The broker closes the channel for any other value (`rabbit_basic:parse_expiration`).
+            let millis = text.and_then(|text| text.parse::<u64>().ok()).filter(|millis| *millis <= MAX_EXPIRATION_MS);
+            let millis = millis.ok_or(unfit("is not a number of milliseconds, of up to ten years"))?;
+            properties.with_expiration(millis.to_string().as_str().into())
+        }
+        _ => properties,
+    })
 }
 
 fn table(record: &Record, headers: &BTreeMap<&str, &Bytes>, id: &str) -> Result<FieldTable, SendError> {

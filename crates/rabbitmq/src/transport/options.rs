@@ -19,6 +19,8 @@ pub(super) struct Options {
     pub(super) content_type: String,
     pub(super) management: Option<Uri>,
     pub(super) timeout: Duration,
+    /// The headers of `[outbox.headers]`.
+    pub(super) named_headers: Vec<String>,
 }
 
 impl Options {
@@ -32,6 +34,7 @@ impl Options {
             content_type: text("content_type", "application/json")?.to_owned(),
             management: values.text("management_url").map(management).transpose()?,
             timeout: Duration::from_millis(values.number("timeout_ms")),
+            named_headers: values.named_headers().into_iter().map(str::to_owned).collect(),
             servers,
         })
     }

@@ -26,6 +26,9 @@ use crate::servers::{Certificates, Scratch};
 /// The only project.
 pub const PROJECT: &str = "shop";
 
+/// The region that its endpoint stands for.
+const REGION: &str = "europe-west1";
+
 /// The fields of a [`Message`] that are no attributes.
 const ORDERING_KEY: &str = "pubsub.orderingKey";
 const TOPIC: &str = "pubsub.topic";
@@ -166,6 +169,7 @@ impl PubSubState {
             Err(rule) => return self.violation(rule),
         };
         let key = messages[0].fields.get(ORDERING_KEY).map(|key| String::from_utf8_lossy(key));
+        let has_key = key.is_some();
         match self.failing_keys.get(&*key.unwrap_or_default()) {
             Some(Reply::Status(status)) => return error(*status),
             Some(_) => return error(503),
@@ -174,8 +178,15 @@ impl PubSubState {
         if self.role == Role::None {
             return error(403);
         }
-        if !self.topics.contains_key(topic) {
-            return error(404);
+        let Some(resource) = self.topics.get(topic) else { return error(404) };
+        // Both rules are from Google's "Troubleshooting a standard topic": "Schema issues", and "Message storage policy
+        // issues".
+        if resource["schemaSettings"]["schema"] == "_deleted-schema_" {
+            return error(400);
+        }
+        let regions = resource["messageStoragePolicy"]["allowedPersistenceRegions"].as_array();
+        if has_key && regions.is_some_and(|regions| !regions.contains(&json!(REGION))) {
+            return (400, json!({ "error": { "code": 400, "status": "FAILED_PRECONDITION" } }));
         }
         if self.has_schema && messages.iter().any(|message| message.body.len() >= OVERSIZED) {
             self.refused_messages += messages.len();

@@ -28,6 +28,8 @@ pub(super) struct Request<'a> {
     pub(super) is_polling: bool,
     /// Whether the destination has deduplication IDs.
     pub(super) deduplicates: bool,
+    /// Whether the destination needs a request for each key, and takes many events without one in each.
+    pub(super) is_slowed_by_keys: bool,
 }
 
 /// The slot of a relay in WAL mode. Its name must be unique on the server.
@@ -49,10 +51,10 @@ pub(super) struct Outbox<'a> {
 }
 
 impl<'a> Outbox<'a> {
-    pub(super) fn new(facts: &'a Facts, library: Option<&'a Library>, is_polling: bool) -> Self {
+    pub(super) fn new(facts: &'a Facts, library: Option<&'a Library>, request: &Request<'_>) -> Self {
         let mut remarks = Remarks::default();
-        let known = library.and_then(|library| library.mapping(facts, is_polling, &mut remarks));
-        let mut mapping = known.unwrap_or_else(|| guess::mapping(facts, &mut remarks));
+        let known = library.and_then(|library| library.mapping(facts, request.is_polling, &mut remarks));
+        let mut mapping = known.unwrap_or_else(|| guess::mapping(facts, request.is_slowed_by_keys, &mut remarks));
         topic::fit(&mut mapping, facts, &mut remarks);
         Self { facts, library, mapping, state: state::find(facts, library), remarks }
     }
@@ -270,7 +272,7 @@ fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
     }
     required_column(draft, facts, "payload", mapping.payload.as_deref());
     if mapping.key.is_none() {
-        draft.comment("Records have no key, so Kafka does not keep them in order.");
+        draft.comment("Records have no key, so they have no order.");
         draft.raw("has_key = false");
     }
     let columns = [

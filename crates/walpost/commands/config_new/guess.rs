@@ -58,14 +58,15 @@ const TYPES: &[&str] = &[
 ];
 /// These may also be the time at which a relay sent the row, so they count only if every row has a value.
 const OTHER_TIMES: &[&str] = &["enqueuedat", "enqueuedon", "queuedat", "raisedat", "recordedat", "storedat"];
-const HEADERS: &[&str] = &["headers", "messageheaders", "eventheaders", "kafkaheaders", "headersjson", "metadata"];
+const HEADERS: &[&str] =
+    &["headers", "messageheaders", "eventheaders", "kafkaheaders", "headersjson", "attributes", "metadata"];
 const TRACES: &[&str] = &["tracingspancontext", "tracecontext", "traceparent"];
 
 pub(super) fn is_payload_name(column: &str) -> bool {
     PAYLOADS.contains(&normalized(column).as_str())
 }
 
-pub(super) fn mapping(facts: &Facts, remarks: &mut Remarks) -> Mapping {
+pub(super) fn mapping(facts: &Facts, is_slowed_by_keys: bool, remarks: &mut Remarks) -> Mapping {
     let is_name = |column: &str| is_scalar(facts, column) && !facts.is_unused(column);
     let mut mapping = Mapping {
         id: id(facts).map(str::to_owned),
@@ -79,8 +80,11 @@ pub(super) fn mapping(facts: &Facts, remarks: &mut Remarks) -> Mapping {
     // A key column that is NULL in the sample is still better than none.
     let is_key = |column: &str| is_scalar(facts, column) || facts.kind(column) == Some(Kind::Bytea);
     let key = facts.find(KEYS, |column| is_key(column) && !facts.is_unused(column)).or(facts.find(KEYS, is_key));
-    mapping.key = key.map(str::to_owned).or(mapping.id.clone());
-    if key.is_none() {
+    mapping.key = key.map(str::to_owned);
+    if key.is_none() && is_slowed_by_keys {
+        remarks.checks.push("no key column was found, so events have no order.".to_owned());
+    } else if key.is_none() {
+        mapping.key.clone_from(&mapping.id);
         let check =
             "no key column was found, so the key is the event's ID. Only events with the same key stay in order.";
         remarks.checks.push(check.to_owned());

@@ -13,6 +13,13 @@ use super::mapping::{Mapping, Remarks};
 /// Matches the destinations of STOMP and JMS, such as `/topic/orders` and `queue://orders`.
 const PREFIXED: &str = "/?(?:topic|queue|kafka)(?:://|/|:)(?<routedByValue>.+)";
 
+/// Returns the regex for the full Pub/Sub names of one project. Those of another must not reach its topics.
+fn full_names(value: &str) -> Option<String> {
+    let (project, _) = value.strip_prefix("projects/")?.split_once("/topics/")?;
+    let is_id = project.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    is_id.then(|| format!("projects/{project}/topics/(?<routedByValue>.+)"))
+}
+
 /// Adds a regex that removes a usual prefix, or a DECIDE comment, if a sampled row would have no topic.
 pub(super) fn fit(mapping: &mut Mapping, facts: &Facts, remarks: &mut Remarks) {
     let Some(column) = mapping.route.clone() else {
@@ -28,7 +35,8 @@ pub(super) fn fit(mapping: &mut Mapping, facts: &Facts, remarks: &mut Remarks) {
         values.iter().copied().find(|value| topic_name::broken_rule(&topic_of(value, mapping)).is_some())
     };
     if first_invalid(mapping).is_some() && mapping.route_regex.is_none() && mapping.topic == "{route}" {
-        let stripped = Mapping { route_regex: Some(PREFIXED.to_owned()), ..mapping.clone() };
+        let regex = first_invalid(mapping).and_then(full_names).unwrap_or_else(|| PREFIXED.to_owned());
+        let stripped = Mapping { route_regex: Some(regex), ..mapping.clone() };
         if first_invalid(&stripped).is_none() {
             *mapping = stripped;
             remarks.checks.push(format!("the topic is \"{column}\" without a prefix such as /topic/."));

@@ -96,7 +96,8 @@ impl<'a> Masking<'a> {
             _ => false,
         });
         let mut shaped = self.router.mapping().shape.headers.iter();
-        is_placed || shaped.any(|(header, source)| source.name == column && self.hides_header(header))
+        is_placed
+            || shaped.any(|(header, template)| template.names().any(|name| name == column) && self.hides_header(header))
     }
 
     fn holds_headers(self, column: &str) -> bool {

@@ -3,7 +3,7 @@
 use crate::operations::pausing;
 use walpost_core::problem::hint::Hint;
 
-use super::{Outcome, options, show};
+use super::{Outcome, options, restored, show};
 use crate::commands::system_error;
 use crate::config::Settings;
 use crate::exit::Exit;
@@ -45,16 +45,17 @@ pub(super) async fn fill(
     // The stdout sink reserves standard output for records.
     let is_quiet = lock.is_some() && settings.prints_records();
     let print = |line: Hint| if is_quiet { output::error_line(line) } else { output::report(line) };
-    print(Hint::new(format!("filling the gap {outcome}")));
-    for line in show::lines(&analysis) {
-        print(line);
-    }
-    if let Some(note) = dead_letters::preview_note(&settings).await? {
-        print(Hint::new("note: ").append(note.to_line()));
+    if request.is_restored {
+        restored::lines(&settings, &diagnosis, &analysis).into_iter().for_each(print);
+    } else {
+        print(Hint::new(format!("filling the gap {outcome}")));
+        show::lines(&analysis).into_iter().for_each(print);
+        if let Some(note) = dead_letters::preview_note(&settings).await? {
+            print(Hint::new("note: ").append(note.to_line()));
+        }
     }
     let Some(lock) = lock else {
-        report!("dry run, nothing was changed; to apply, add --yes");
-        return Ok(Exit::Success);
+        return Ok(end_preview(&request));
     };
     log::start(settings.log());
     let stop = Stop::listen().map_err(|error| system_error(&error))?;
@@ -65,8 +66,19 @@ pub(super) async fn fill(
     Ok(Exit::Success)
 }
 
+pub(super) fn end_preview(request: &Fill) -> Exit {
+    if request.is_restored {
+        report!(
+            "a copy:     must not publish, and takes other steps; see `walpost man --read removal#make-a-staging-copy`"
+        );
+    }
+    report!("dry run, nothing was changed; to apply, add --yes");
+    Exit::Success
+}
+
 fn summary(relay: &str, filled: &Filled) -> Hint {
-    let Filled { published, skipped, dead_letters, position, last, .. } = *filled;
+    let Filled { published, parked, skipped, dead_letters, position, last, .. } = *filled;
+    let parked = if parked == 0 { String::new() } else { format!(", {parked} parked") };
     let bad = if skipped == 0 { String::new() } else { format!(", {skipped} skipped") };
     let dead_letters = match dead_letters {
         0 => String::new(),
@@ -74,7 +86,7 @@ fn summary(relay: &str, filled: &Filled) -> Hint {
     };
     let until = last.map(|time| format!(", latest row time {}", time.to_rfc3339())).unwrap_or_default();
     Hint::new(format!(
-        "{} published{bad}{dead_letters}{until}; the checkpoint of relay {relay:?} is now at the slot's position, \
+        "{} published{parked}{bad}{dead_letters}{until}; the checkpoint of relay {relay:?} is now at the slot's position, \
          {position}; to resume streaming, run: ",
         counted(published, "row")
     ))

@@ -145,11 +145,11 @@ pub(super) fn filling(diagnosis: &Diagnosis, analysis: &LossAnalysis, fill: &Fil
     ))
 }
 
-fn start_time(analysis: &LossAnalysis) -> String {
+pub(super) fn start_time(analysis: &LossAnalysis) -> String {
     analysis.since.map_or_else(|| "the beginning".to_owned(), |since| since.to_rfc3339())
 }
 
 fn filling_command(analysis: &LossAnalysis, fill: &Fill) -> String {
     let unknown_start = if analysis.since.is_none() { " --since TIME" } else { "" };
-    command(&["repair --fill", unknown_start, &fill.arguments()].concat())
+    command(&(fill.arguments() + unknown_start))
 }

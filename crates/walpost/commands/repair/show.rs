@@ -43,8 +43,13 @@ pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: 
 
 fn print_state(settings: &Settings, diagnosis: &Diagnosis) {
     let Diagnosis { state, stored, slot, server, .. } = diagnosis;
-    report!("state:      {} (exit code {})", state.name(), state.exit_code());
-    report!("            {}", describe_start(state));
+    // Every other command names a state that prevents a start by the code of its error.
+    let (name, description) = match state.problem().filter(|_| state.start().is_none()) {
+        Some(problem) => (problem.code.name(), problem.without_hint().without_code()),
+        None => (state.name(), describe_start(state)),
+    };
+    report!("state:      {name} (exit code {})", state.exit_code());
+    report!("            {description}");
     match slot {
         Some(slot) => report!(
             "slot:       {}, confirmed_flush_lsn {}, restart_lsn {}",

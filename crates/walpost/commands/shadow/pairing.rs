@@ -4,8 +4,12 @@
 //! each key is then paired in order, and finally equal values with another key. A record from before the start is never
 //! paired, because an earlier event with the same content would hide that the other relay publishes nothing.
 
-use std::collections::{HashMap, VecDeque};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;
+
+/// How far the searches for the end of a backlog and for the event after a loss go.
+const MAX_SEARCH: usize = 1000;
 
 /// The hashes by which an event and a record are paired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -78,17 +82,56 @@ impl Pairing<'_> {
         groups
     }
 
-    /// Pairs each record that equals the next event of its key. So a duplicate cannot take a later, equal event.
+    /// Pairs each record that equals the next event of its key. So a duplicate cannot take a later, equal event. If a
+    /// key has fewer records left than events, the record may follow that many lost ones.
     fn pair_next_of_key(&mut self) {
         let mut keys = self.unpaired_events(Content::of_key);
-        for index in self.unpaired_records() {
+        let records = self.after_backlog(&keys);
+        let mut left: HashMap<_, usize> = HashMap::new();
+        for index in &records {
+            *left.entry(self.records[*index].content.of_key()).or_default() += 1;
+        }
+        for index in records {
             let content = self.records[index].content;
             let Some(events) = keys.get_mut(&content.of_key()) else { continue };
-            if let Some(event) = events.pop_front_if(|event| self.events[*event] == content) {
-                self.is_paired[event] = true;
-                self.pairs[index] = Some(Pair::Equal(event));
+            let left = left.entry(content.of_key()).or_default();
+            let lost = events.len().saturating_sub(*left).min(MAX_SEARCH);
+            *left -= 1;
+            if let Some(place) = events.iter().take(lost + 1).position(|event| self.events[*event] == content) {
+                self.is_paired[events[place]] = true;
+                self.pairs[index] = Some(Pair::Equal(events[place]));
+                events.drain(..=place);
             }
         }
+    }
+
+    /// Returns the records without those that begin a partition, and are of events from before the start. Where values
+    /// repeat, those can equal later events. So the backlog ends where the longest run of expected records begins.
+    fn after_backlog(&self, keys: &HashMap<(u128, u64), VecDeque<usize>>) -> Vec<usize> {
+        let mut partitions: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+        for index in self.unpaired_records() {
+            let Candidate { content, partition, .. } = self.records[index];
+            partitions.entry((content.topic, partition)).or_default().push(index);
+        }
+        let expected_run = |records: &[usize]| {
+            let mut used: HashMap<_, usize> = HashMap::new();
+            let is_expected = |index: &&usize| {
+                let content = self.records[**index].content;
+                let used = used.entry(content.of_key()).or_default();
+                *used += 1;
+                let next = keys.get(&content.of_key()).and_then(|events| events.get(*used - 1));
+                next.is_some_and(|event| self.events[*event] == content)
+            };
+            records.iter().take(MAX_SEARCH).take_while(is_expected).count()
+        };
+        let mut kept = Vec::new();
+        for records in partitions.values() {
+            let starts = 0..records.len().min(MAX_SEARCH);
+            let start = starts.min_by_key(|start| Reverse(expected_run(&records[*start..]))).unwrap_or_default();
+            kept.extend(&records[start..]);
+        }
+        kept.sort_unstable();
+        kept
     }
 
     /// Pairs each of the records with the first unpaired event of its group.
@@ -103,13 +146,16 @@ impl Pairing<'_> {
         }
     }
 
+    /// A duplicate follows its original.
     fn mark_duplicates(&mut self) {
-        let mut first_events = HashMap::new();
-        for (index, content) in self.events.iter().enumerate() {
-            first_events.entry(*content).or_insert(index);
-        }
-        for index in self.unpaired_records() {
-            self.pairs[index] = first_events.get(&self.records[index].content).copied().map(Pair::Duplicate);
+        let mut originals = HashMap::new();
+        for (record, pair) in self.records.iter().zip(&mut self.pairs).filter(|(record, _)| record.is_after_start) {
+            match *pair {
+                Some(Pair::Equal(event)) => {
+                    originals.insert(record.content, event);
+                }
+                _ => *pair = originals.get(&record.content).copied().map(Pair::Duplicate),
+            }
         }
     }
 
@@ -169,7 +215,10 @@ mod tests {
     fn one_difference_shifts_no_other_pair() {
         for (case, events, records, expected) in [
             ("equal", "a1 b1 a2", "b1 a1 a2", "=1 =0 =2"),
-            ("a duplicate", "a1 a2 a1", "a1 a1 a2 a1", "=0 +0 =1 =2"),
+            ("a duplicate", "a3 a1 a2 a1", "a3 a1 a1 a2 a1", "=0 =1 +1 =2 =3"),
+            ("an earlier record with a later value", "a2 a1", "a1 a2 a1", "- =0 =1"),
+            ("earlier records with the first values", "a1 a2 a2", "a1 a2 a1 a2 a2", "- - =0 =1 =2"),
+            ("a lost event among repeated values", "a3 a1 a2 a1 a2", "a3 a1 a1 a2", "=0 =1 =3 =4"),
             ("a lost event", "a1 a2 a3", "a1 a3", "=0 =2"),
             ("another value", "a1 a2 a3", "a9 a2 a3", "~0 =1 =2"),
             ("another value and a duplicate", "a1 a2 a3", "a1 a1 a9 a3", "=0 +0 ~1 =2"),

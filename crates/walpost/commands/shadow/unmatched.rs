@@ -52,7 +52,10 @@ impl Samples {
     /// Says how records without the ID header were paired, and names a header that would be more exact.
     pub(super) fn explain_pairing(&self, expectation: &Expectation<'_>) -> String {
         let id_header = expectation.id_header;
-        let note = format!("records without the header {id_header:?} were paired by their topic, key and value");
+        let note = format!(
+            "records without the header {id_header:?} were paired by their topic, key and value, so where those repeat, \
+             a missing event can go unnoticed or look reordered"
+        );
         match self.misplaced_id(expectation) {
             Some(cause) => format!("{note}; it seems that {cause}"),
             None => note,

@@ -19,6 +19,7 @@ mod retention;
 mod router_options;
 mod shape;
 mod source;
+mod templates;
 
 use crate::config::description::StoredKeys;
 use std::time::Duration;

@@ -2,9 +2,8 @@
 
 use fancy_regex::{Captures, Regex};
 use toml::de::DeTable;
+use walpost_core::router::template::Template;
 use walpost_postgres::ConnectionSettings;
-
-use crate::config::template::Content;
 
 const HIDDEN: &str = "***";
 
@@ -51,7 +50,8 @@ impl Hider {
             return value.to_owned();
         }
         let is_header = is_in(&["outbox.headers."]);
-        if is_header && matches!(Content::parse(value), Ok(Content::Column(_))) {
+        // Any text beside the placeholders may be a secret.
+        if is_header && Template::parse(value).is_ok_and(|template| template.parts.len() == template.names().count()) {
             return value.to_owned();
         }
         let is_http_header = if is_header { self.has_webhook } else { key.contains(".headers.") };

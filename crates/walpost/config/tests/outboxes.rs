@@ -168,7 +168,7 @@ fn plain_keys_are_other_spellings_of_router_options() {
     for (keys, error) in [
         ("key_column = 'a'\n[outbox.router]\n'table.field.event.payload.id' = 'b'", "[config_conflict]"),
         ("key_column = 'a'\nhas_key = false", "[config_conflict]"),
-        ("topic = 'orders.{type}'", "route_column"),
+        ("topic = 'orders.{type'", "brace"),
         ("topic = 'a'\n[outbox.router]\n'route.topic.regex' = 'b'", "[config_conflict]"),
         ("topic = ''", "not a topic name"),
         ("type_header = 'id'", "[config_conflict]"),

@@ -119,7 +119,10 @@ fn may_share_topics(first: &Outbox, second: &Outbox) -> bool {
     let has_fixed_topic = |outbox: &Outbox| outbox.router.only_topic().is_some();
     let is_same_template = *topic == second.router.mapping().topic_replacement;
     let maps_routes = [first, second].iter().any(|outbox| !outbox.router.mapping().route_mapping.is_empty());
-    (is_same_template && !differs_by_schema) || has_fixed_topic(first) != has_fixed_topic(second) || maps_routes
+    let is_joined = [first, second].iter().any(|outbox| outbox.router.mapping().shape.topic.is_some());
+    ((is_same_template || is_joined) && !differs_by_schema)
+        || has_fixed_topic(first) != has_fixed_topic(second)
+        || maps_routes
 }
 
 impl NumberedPair<'_> {

@@ -9,13 +9,14 @@
 
 pub(crate) mod local_time;
 
+use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::pgoutput::{Column, Relation};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::severity::Severity;
 use walpost_core::table::description::{ColumnDescription, Description};
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect::{Publication, Table};
+use walpost_postgres::admin::inspect::{Publication, Table, TableColumn};
 use walpost_postgres::admin::{checks, inspect};
 use walpost_postgres::client::sql;
 
@@ -59,10 +60,16 @@ pub(crate) async fn of_references(
     Ok(None)
 }
 
-/// Like [`of_outbox`], with typed findings.
+/// Returns the mismatches of one outbox.
 pub(crate) fn mismatches(outbox: &Outbox, table: &Table, publications: &[Publication]) -> Vec<Finding> {
     let columns = table.description.columns.iter();
-    let published = columns.filter(|column| is_published(&column.name, outbox, table, publications));
+    let required = outbox.router.required_columns();
+    let is_in_stream = |name: &str| is_published(name, outbox, table, publications);
+    let mut generated = Vec::from_iter(table.columns.iter().filter(|column| column.is_generated));
+    generated.retain(|column| required.contains(&column.name.as_str()) && !is_in_stream(&column.name));
+    // Those get an error of their own, and must not count as missing too.
+    let published =
+        columns.filter(|column| is_in_stream(&column.name) || generated.iter().any(|other| other.name == column.name));
     let relation = Relation {
         id: 0,
         namespace: &outbox.table.schema,
@@ -73,7 +80,7 @@ pub(crate) fn mismatches(outbox: &Outbox, table: &Table, publications: &[Publica
     let remedy = "add the column, change its type, or name another column in [[outbox]]";
     let subject = format!("outbox {}", outbox.table);
     let binding = outbox.router.bind(&relation, &table.description);
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(generated.iter().map(|column| unpublished(&subject, column)));
     for error in binding.errors() {
         let finding = Finding::of(Severity::Error, &subject, &*error.problem).also(remedy);
         let is_about_key = binding.key_error() == Some(error);
@@ -84,6 +91,18 @@ pub(crate) fn mismatches(outbox: &Outbox, table: &Table, publications: &[Publica
         });
     }
     findings
+}
+
+fn unpublished(subject: &str, generated: &TableColumn) -> Finding {
+    let message = format!(
+        "the column \"{}\" is generated, so PostgreSQL does not publish it, and walpost does not read it",
+        generated.name
+    );
+    let mut hint = "join its sources in a template instead; see `walpost man --read records#templates`".to_owned();
+    if generated.is_publishable {
+        hint += ". Or give the publication the option publish_generated_columns = stored";
+    }
+    Finding::error(codes::COLUMN_GENERATED, subject, message, hint)
 }
 
 /// Converts a column to the form that the router binds, with a domain resolved to its base type.

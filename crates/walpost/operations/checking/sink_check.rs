@@ -49,7 +49,7 @@ pub(crate) async fn findings(
 pub(crate) fn validate(settings: &Settings, record: &Record) -> Result<(), RowError> {
     let Some(Ok(destination)) = settings.destination().map(Destination::build) else { return Ok(()) };
     let message = Message { record: Arc::new(record.clone()), relay: settings.name().into() };
-    destination.validate(&message).map_err(|error| RowError::new(*error.message))
+    destination.fit(message).map(drop).map_err(|error| RowError::new(*error.message))
 }
 
 /// Fails if the destination refuses a plain record only because of this header.

@@ -133,7 +133,8 @@ impl Filter {
 /// Describes how an outbox chooses its topics. Earlier releases have the same text for a file that they accept.
 fn topics_of(outbox: &Outbox) -> String {
     let mapping = &outbox.router.mapping().route_mapping;
-    let template = &outbox.router.mapping().topic_replacement;
+    let joined = outbox.router.mapping().shape.topic.as_ref().map(ToString::to_string);
+    let template = joined.as_ref().unwrap_or(&outbox.router.mapping().topic_replacement);
     if mapping.is_empty() {
         return template.clone();
     }

@@ -53,12 +53,17 @@ pub(crate) struct Fill {
     pub rows_are_kept: bool,
     /// Whether to skip rows that cannot be published.
     pub skips_bad: bool,
+    /// Whether the database was restored, so that the rows may have the commit times of the restore.
+    pub is_restored: bool,
 }
 
 impl Fill {
-    /// Returns these options as they follow `repair --fill`, each after a space.
+    /// Returns the arguments of the command that runs this fill.
     pub(crate) fn arguments(&self) -> String {
-        let mut arguments = self.since.map(|since| format!(" --since {}", since.to_rfc3339())).unwrap_or_default();
+        let mut arguments = if self.is_restored { "repair --restored" } else { "repair --fill" }.to_owned();
+        if let Some(since) = self.since {
+            arguments.push_str(&format!(" --since {}", since.to_rfc3339()));
+        }
         if self.margin != Self::default().margin {
             arguments.push_str(&format!(" --margin {}s", self.margin.as_millis().div_ceil(1000)));
         }
@@ -78,7 +83,7 @@ impl Fill {
 impl Default for Fill {
     fn default() -> Self {
         let margin = Duration::from_secs(300);
-        Self { margin, since: None, by: None, rows_are_kept: false, skips_bad: false }
+        Self { margin, since: None, by: None, rows_are_kept: false, skips_bad: false, is_restored: false }
     }
 }
 

@@ -257,9 +257,9 @@ pub(crate) fn describe(
     }
 }
 
-/// Returns whether the stream includes a column. It must not be generated, and it must be in a publication's column
-/// list if there is one. PostgreSQL 15 and later report a list for every table, and 15 includes generated columns in
-/// it.
+/// Returns whether the stream includes a column. It must be in a publication's column list if there is one, and a
+/// generated column needs such a list. PostgreSQL 15 and later report a list for every table, and 15 includes generated
+/// columns in it.
 pub(crate) fn is_published(
     column: &str,
     outbox: &Outbox,
@@ -269,8 +269,11 @@ pub(crate) fn is_published(
     let inserts = publications.iter().filter(|publication| publication.inserts);
     let members = inserts.flat_map(|publication| &publication.tables).filter(|member| member.name == outbox.table);
     let mut lists = members.filter_map(|member| member.columns.as_ref()).peekable();
-    let is_listed = lists.peek().is_none() || lists.any(|list| list.iter().any(|listed| listed == column));
-    is_listed && table.columns.iter().any(|found| found.name == column && !found.is_generated)
+    let Some(found) = table.columns.iter().find(|found| found.name == column) else { return false };
+    match lists.peek() {
+        Some(_) => found.is_publishable && lists.any(|list| list.iter().any(|listed| listed == column)),
+        None => !found.is_generated,
+    }
 }
 
 /// Returns the condition that the relay publishes a row, unless it publishes all.

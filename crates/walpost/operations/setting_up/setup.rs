@@ -19,6 +19,7 @@ use walpost_core::router::Input;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup;
+use walpost_core::wal::startup::Part;
 use walpost_core::wal::startup::{SlotState, StartState};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::checks::SlotCondition;
@@ -202,10 +203,11 @@ impl Preparation {
             let checkpoint = load_after_open_transactions(&mut self.store).await?;
             state = startup::compare(&server, slot, checkpoint.as_ref(), &expected);
         }
-        // The plan does not check the system identifier, so on the wrong server it would only report a missing slot.
-        let is_of_another_system = slot.is_none() && matches!(state, StartState::OtherSystem { .. });
+        // The plan checks neither the system identifier nor the database, so it would only report a missing slot.
+        let is_elsewhere =
+            matches!(state, StartState::OtherSystem { .. } | StartState::OtherCheckpoint { part: Part::Database, .. });
         let is_unexplained = self.plan.errors().next().is_none() && self.plan.missing_privileges.is_empty();
-        if is_of_another_system || (is_refused(&state) && is_unexplained) {
+        if (is_elsewhere && slot.is_none()) || (is_refused(&state) && is_unexplained) {
             return Err(start_error(&state).into());
         }
         Ok(())

@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use super::{Finder, Placed, Role, Slot};
+use super::{Finder, KeySource, Placed, Role, Route, Slot, TypedRole};
 use crate::connect::postgres_text::Kind;
 use crate::router::json_field::Source;
-use crate::router::shape::{Form, Node, Placeholder, ShapedBody, ShapedCell, Template};
+use crate::router::shape::{Form, Joined, JoinedPart, Member, Node, ShapedBody, ShapedCell};
+use crate::router::template::{Conversion, Part, Placeholder, Template};
 use crate::router::{Input, Router};
 
 const BODY: Role = Role { option: "outbox.body", purpose: "a part of the body" };
 const HEADER: Role = Role { option: "outbox.headers", purpose: "a header" };
+const KEY: Role = Role { option: "outbox.key", purpose: "a part of the key" };
+const TOPIC: Role = Role { option: "outbox.topic", purpose: "a part of the topic" };
 
 pub(super) struct ShapeBinder<'b, 'extended, 'own> {
     pub(super) router: &'b Router,
@@ -22,41 +25,84 @@ pub(super) struct ShapeBinder<'b, 'extended, 'own> {
 impl ShapeBinder<'_, '_, '_> {
     pub(super) fn headers(&self) -> Vec<Placed> {
         let mut headers = Vec::new();
-        for (name, placeholder) in &self.router.mapping.shape.headers {
-            let cell = self.cell(placeholder, HEADER).map(|cell| ShapedCell { is_text: true, ..cell });
-            headers.push(Placed::Shaped(Arc::from(name.as_str()), cell));
+        for (name, template) in &self.router.mapping.shape.headers {
+            headers.push(Placed::Shaped(Arc::from(name.as_str()), self.joined(template, HEADER)));
         }
         headers
     }
 
-    pub(super) fn body(&self, members: &[(String, Template)]) -> Slot<ShapedBody> {
+    pub(super) fn key(&self) -> Slot<KeySource> {
+        let Router { mapping, connector, .. } = self.router;
+        match &mapping.shape.key {
+            Some(template) => self.joined(template, KEY).map(KeySource::Joined),
+            None => self.finder.converted(&mapping.key_column, Role::KEY, &connector.key).map(KeySource::Converted),
+        }
+    }
+
+    pub(super) fn route(&self) -> Slot<Route> {
+        let Router { mapping, routes, .. } = self.router;
+        let Some(template) = &mapping.shape.topic else { return self.finder.route(mapping, routes) };
+        let lists_routes = !mapping.route_mapping.topics.is_empty();
+        let column = lists_routes.then(|| self.finder.typed(&mapping.route_column, Role::ROUTE)).transpose()?;
+        Ok(Route::Joined(self.joined(template, TOPIC)?, column, Arc::clone(routes)))
+    }
+
+    fn joined(&self, template: &Template, role: Role) -> Slot<Joined> {
+        let mut parts = Vec::new();
+        for part in &template.parts {
+            parts.push(match part {
+                Part::Text(text) => JoinedPart::Text(text.clone()),
+                Part::Schema => JoinedPart::Text(self.finder.schema.to_owned()),
+                Part::Column(placeholder) => {
+                    JoinedPart::Cell(ShapedCell { is_text: true, ..self.cell(placeholder, role)? })
+                }
+            });
+        }
+        Ok(Joined(parts))
+    }
+
+    pub(super) fn body(&self, members: &[(String, Member)]) -> Slot<ShapedBody> {
         let mapping = &self.router.mapping;
-        let name = mapping.payload_column.clone();
-        let payload = self.cell(&Placeholder { name, is_text: false, is_optional: false }, Role::PAYLOAD)?;
+        let payload = self.cell(&Placeholder::of(&mapping.payload_column), Role::PAYLOAD)?;
         let merges_payload = self.router.mapping.shape.merges_payload;
         Ok(ShapedBody::new(self.members(members)?, payload, merges_payload, mapping.empty_payload_is_tombstone))
     }
 
-    fn members(&self, members: &[(String, Template)]) -> Slot<Vec<(String, Node)>> {
-        members.iter().map(|(name, template)| Ok((name.clone(), self.node(template)?))).collect()
+    fn members(&self, members: &[(String, Member)]) -> Slot<Vec<(String, Node)>> {
+        members.iter().map(|(name, member)| Ok((name.clone(), self.node(member)?))).collect()
     }
 
-    fn node(&self, template: &Template) -> Slot<Node> {
-        Ok(match template {
-            Template::Constant(json) => Node::Constant(json.clone()),
-            Template::Column(placeholder) => Node::Cell(self.cell(placeholder, BODY)?),
-            Template::Object(members) => Node::object(self.members(members)?),
-            Template::List(elements) => {
+    fn node(&self, member: &Member) -> Slot<Node> {
+        Ok(match member {
+            Member::Constant(json) => Node::Constant(json.clone()),
+            Member::Template(template) => match &template.parts[..] {
+                [Part::Column(placeholder)] => Node::Cell(self.cell(placeholder, BODY)?),
+                _ => Node::Joined(self.joined(template, BODY)?),
+            },
+            Member::Object(members) => Node::object(self.members(members)?),
+            Member::List(elements) => {
                 Node::List(elements.iter().map(|element| self.node(element)).collect::<Slot<_>>()?)
             }
         })
     }
 
     fn cell(&self, placeholder: &Placeholder, role: Role) -> Slot<ShapedCell> {
-        let Placeholder { name, is_text, is_optional } = placeholder;
+        let Placeholder { name, is_text, is_optional, conversion } = placeholder;
         let mapping = &self.router.mapping;
         let is_payload = *name == self.router.mapping.payload_column;
-        let bound = |column, form| ShapedCell { column, form, is_text: *is_text, is_optional: *is_optional };
+        let is_lower = *conversion == Some(Conversion::Lower);
+        let is_text = *is_text || is_lower;
+        let bound = |column, form| ShapedCell { column, form, is_text, is_optional: *is_optional, is_lower };
+        let unit = match conversion {
+            Some(Conversion::Millis) => Some(1000),
+            Some(Conversion::Seconds) => Some(1_000_000),
+            Some(Conversion::Lower) | None => None,
+        };
+        if let Some(unit) = unit {
+            let accepts = |kind, _| matches!(kind, Kind::Timestamp | Kind::Timestamptz);
+            let time = TypedRole { role, accepts, accepted: "timestamp or timestamptz for |millis and |seconds" };
+            return Ok(bound(self.finder.typed(name, time)?, Form::Epoch(unit, mapping.time_zone.clone())));
+        }
         if let Source::Json(field) = self.router.source(name)
             && !is_payload
         {

@@ -10,8 +10,10 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::cell::{ShapedCell, Value};
+use super::joined::{Joined, Rendered};
 use crate::codes;
 use crate::diagnostics::row_error::RowError;
+use crate::problem::Problem;
 use crate::router::body::is_blank;
 use crate::router::event::Event;
 use crate::util::json_object;
@@ -19,11 +21,12 @@ use crate::util::json_object;
 /// The room for a member's name and value, unless that is the payload.
 const USUAL_MEMBER_BYTES: usize = 64;
 
-/// A [`Template`](super::Template) that is bound to a relation.
+/// A [`Member`](super::Member) that is bound to a relation.
 #[derive(Debug)]
 pub(in crate::router) enum Node {
     Constant(String),
     Cell(ShapedCell),
+    Joined(Joined),
     Object(Vec<Member>),
     List(Vec<Node>),
 }
@@ -59,7 +62,16 @@ impl Node {
                 None if cell.is_optional => return Ok(false),
                 None => out.extend_from_slice(b"null"),
                 Some(Value::Json(json)) => out.extend_from_slice(&json),
-                Some(Value::Text(text)) => write_string(cell, &text, out)?,
+                Some(Value::Text(text)) => {
+                    write_string(&text, out).map_err(|problem| cell.column.subject_of(problem))?;
+                }
+            },
+            Self::Joined(joined) => match joined.render(event)? {
+                Rendered::Null(cell) if cell.is_optional => return Ok(false),
+                Rendered::Null(_) => out.extend_from_slice(b"null"),
+                Rendered::Text(text) => write_string(&text, out).map_err(|problem| {
+                    RowError::new(Problem { what: format!("a part of a joined member {}", problem.what), ..problem })
+                })?,
             },
             Self::Object(members) => {
                 out.push(b'{');
@@ -155,8 +167,9 @@ fn close(bracket: u8, out: &mut Vec<u8>) {
     out.push(bracket);
 }
 
-fn write_string(cell: &ShapedCell, text: &[u8], out: &mut Vec<u8>) -> Result<(), RowError> {
-    let invalid = || cell.column.error(codes::VALUE_UNREADABLE, "is not valid UTF-8, so it cannot be a JSON string");
+/// Fails with a statement that has no subject yet.
+fn write_string(text: &[u8], out: &mut Vec<u8>) -> Result<(), Problem> {
+    let invalid = || Problem::new(codes::VALUE_UNREADABLE, "is not valid UTF-8, so it cannot be a JSON string");
     let text = std::str::from_utf8(text).map_err(|_| invalid())?;
     serde_json::to_writer(out, text).map_err(|_| invalid())
 }

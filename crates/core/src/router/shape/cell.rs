@@ -22,6 +22,8 @@ pub(in crate::router) enum Form {
     Number,
     Boolean,
     Time(TimeFormat, Option<TimeZone>),
+    /// A time as a number of units since 1970, with the microseconds in each unit.
+    Epoch(i64, Option<TimeZone>),
     /// JSON that the server has validated.
     Json,
     /// A payload that nothing has validated.
@@ -60,11 +62,13 @@ pub(in crate::router) struct ShapedCell {
     pub(in crate::router) form: Form,
     pub(in crate::router) is_text: bool,
     pub(in crate::router) is_optional: bool,
+    /// Implies [`is_text`](Self::is_text).
+    pub(in crate::router) is_lower: bool,
 }
 
 impl ShapedCell {
-    /// Returns the value of a header. The cell must be [text](Self::is_text).
-    pub(in crate::router) fn header(&self, event: &Event<'_>) -> Result<Option<Bytes>, RowError> {
+    /// Returns the row's value without a copy. The cell must be [text](Self::is_text).
+    pub(super) fn bytes(&self, event: &Event<'_>) -> Result<Option<Bytes>, RowError> {
         Ok(self.read(event)?.map(|(Value::Text(text) | Value::Json(text))| match text {
             Cow::Borrowed(text) => event.bytes_of(text),
             Cow::Owned(text) => text.into(),
@@ -73,10 +77,22 @@ impl ShapedCell {
 
     /// Returns the row's value, or `None` for NULL.
     pub(super) fn read<'a>(&self, event: &Event<'a>) -> Result<Option<Value<'a>>, RowError> {
+        Ok(match self.value(event)? {
+            Some(Value::Text(text)) if self.is_lower => Some(Value::Text(text.to_ascii_lowercase().into())),
+            value => value,
+        })
+    }
+
+    fn value<'a>(&self, event: &Event<'a>) -> Result<Option<Value<'a>>, RowError> {
         let Some(text) = self.column.text(event)? else { return Ok(None) };
         let json: Cow<'a, [u8]> = match &self.form {
             Form::Text => return Ok(Some(Value::Text(text.into()))),
             Form::Time(format, zone) => return self.time(format, zone.as_ref(), event),
+            Form::Epoch(unit, zone) => {
+                let infinite = || self.column.error(codes::VALUE_UNREADABLE, "is infinite, so it is no number");
+                let micros = self.unix_micros(zone.as_ref(), event)?.ok_or_else(infinite)?;
+                micros.div_euclid(*unit).to_string().into_bytes().into()
+            }
             Form::Field(field) => return self.field(field, text),
             // JSON has no number for NaN and Infinity. PostgreSQL's `to_json` writes a string too.
             Form::Number if !text.last().is_some_and(u8::is_ascii_digit) => return Ok(Some(Value::Text(text.into()))),
@@ -121,17 +137,20 @@ impl ShapedCell {
         zone: Option<&TimeZone>,
         event: &Event<'a>,
     ) -> Result<Option<Value<'a>>, RowError> {
-        let is_local = self.column.kind == Kind::Timestamp;
-        let point = self.column.parse(event, if is_local { parse_timestamp } else { parse_timestamptz })?;
-        let text = match (point, zone) {
-            (Some(PointInTime::UnixMicros(local)), Some(zone)) if is_local => {
-                format.formatter.format(zone.latest_unix_micros(local))
-            }
-            (Some(PointInTime::UnixMicros(micros)), _) => format.formatter.format(micros),
-            _ => None,
-        };
+        let text = self.unix_micros(zone, event)?.and_then(|micros| format.formatter.format(micros));
         let problem = "is infinite or later than 9999-12-30, so time_format cannot write it";
         let text = text.ok_or_else(|| self.column.error(codes::VALUE_UNREADABLE, problem))?;
         Ok(Some(Value::Text(text.into_bytes().into())))
+    }
+
+    /// Returns the row's time, unless it is infinite.
+    fn unix_micros(&self, zone: Option<&TimeZone>, event: &Event<'_>) -> Result<Option<i64>, RowError> {
+        let is_local = self.column.kind == Kind::Timestamp;
+        let point = self.column.parse(event, if is_local { parse_timestamp } else { parse_timestamptz })?;
+        Ok(match (point, zone) {
+            (Some(PointInTime::UnixMicros(local)), Some(zone)) if is_local => Some(zone.latest_unix_micros(local)),
+            (Some(PointInTime::UnixMicros(micros)), _) => Some(micros),
+            _ => None,
+        })
     }
 }

@@ -9,7 +9,8 @@ use serde_json::{Map, Value, json};
 use super::*;
 use crate::router::OrderScope;
 use crate::router::json_field::JsonField;
-use crate::router::shape::{Placeholder, Shape, Template, TimeFormat, TimeFormatter};
+use crate::router::shape::{Member, Shape, TimeFormat, TimeFormatter};
+use crate::router::template::Template;
 use crate::router::topic::RouteMapping;
 
 #[derive(Debug)]
@@ -21,13 +22,12 @@ impl TimeFormatter for Micros {
     }
 }
 
-fn placeholder(text: &str) -> Placeholder {
-    let name = text.split('|').next().unwrap().to_owned();
-    Placeholder { name, is_text: text.contains("|text"), is_optional: text.contains("|optional") }
+fn placeholder(text: &str) -> Template {
+    Template::parse(&format!("{{{text}}}")).unwrap()
 }
 
-fn members(pairs: Pairs<'_>) -> Vec<(String, Template)> {
-    pairs.iter().map(|(name, text)| ((*name).to_owned(), Template::Column(placeholder(text)))).collect()
+fn members(pairs: Pairs<'_>) -> Vec<(String, Member)> {
+    pairs.iter().map(|(name, text)| ((*name).to_owned(), Member::Template(placeholder(text)))).collect()
 }
 
 /// Returns a router whose JSON field `part` is the payload's member of that name.
@@ -181,8 +181,8 @@ proptest! {
         let digits = number.map(|number| number.to_string());
         let row = [("payload", type_id, Some(&*payload)), ("t", TEXT, text.as_deref()), ("n", INT8, digits.as_deref())];
         let mut template = members(&[("text", "t"), ("number", "n|optional"), ("data", "payload"), ("lifted", "part")]);
-        let list = Template::List(members(&[("", "n|optional"), ("", "t")]).into_iter().map(|pair| pair.1).collect());
-        template.push(("nested".to_owned(), Template::Object(vec![(name.clone(), list)])));
+        let list = Member::List(members(&[("", "n|optional"), ("", "t")]).into_iter().map(|pair| pair.1).collect());
+        template.push(("nested".to_owned(), Member::Object(vec![(name.clone(), list)])));
         let router = shaped(Shape { body: Some(template), merges_payload, ..Shape::default() });
         let written = route_with(&router, &Description::default(), &order_with(&row)).unwrap().value.unwrap();
 

@@ -52,6 +52,8 @@ const ISOLATING_SEEDS: u64 = 1_000_000_000;
 const DEFERRING_SEEDS: u64 = 500_000_000;
 /// From this seed on, and likewise in each of those ranges, the session is driven as walpost's own driver does.
 const SHIPPED_SEEDS: u64 = 250_000_000;
+/// From this offset on, templates build the topic and the key, so a dead letter parks its key in all topics.
+const TEMPLATE_SEEDS: u64 = 125_000_000;
 const DAY: Duration = Duration::from_secs(86_400);
 /// The number of transactions that a busy writer commits at a time.
 const BUSY_COMMITS: u64 = 4;
@@ -410,6 +412,7 @@ fn invariants_hold_for_every_seed() {
             }
             for first in [0].into_iter().chain(others) {
                 seeds.extend(first + SHIPPED_SEEDS..first + SHIPPED_SEEDS + count / 4);
+                seeds.extend(first + TEMPLATE_SEEDS..first + TEMPLATE_SEEDS + count / 8);
             }
             seeds
         }

@@ -15,6 +15,14 @@ fn see_options() -> Hint {
     Hint::new("to see the recovery options, including filling the gap from the table, run: ").walpost("repair")
 }
 
+fn drop_slot(slot: &str) -> String {
+    format!("SELECT pg_drop_replication_slot('{slot}')")
+}
+
+fn after_restore() -> Hint {
+    Hint::new("if this is a restored database that should publish, run: ").walpost("repair --restored")
+}
+
 impl StartState {
     /// Returns the state's stable name, for scripts.
     #[must_use]
@@ -157,7 +165,6 @@ impl StartState {
     }
 
     fn hint(&self) -> Hint {
-        let drop_slot = |slot: &str| format!("SELECT pg_drop_replication_slot('{slot}')");
         match self {
             Self::Resume { .. } | Self::ResumePromoted { .. } => Hint::default(),
             Self::Fresh { .. } => Hint::run("init"),
@@ -214,9 +221,14 @@ impl StartState {
             }
             // A restored or promoted server often has no slot to adopt, and this state does not say whether it has.
             Self::Promoted { .. } => see_options(),
-            Self::OtherSystem { .. } => Hint::new("point source.url at the right server; after an upgrade or a move, ")
+            Self::OtherSystem { .. } => Hint::new("point source.url at the right server")
+                .also(after_restore())
+                .also("after an upgrade or a move, ")
                 .append(see_options())
                 .also(accept_gap()),
+            Self::OtherCheckpoint { part: Part::Database, .. } => {
+                Hint::new("correct the database in source.url").also(after_restore())
+            }
             Self::OtherCheckpoint { .. } => Hint::new(
                 "correct source.url, source.slot or the checkpoint's location; if the configuration is \
                            right, ",

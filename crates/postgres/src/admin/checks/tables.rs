@@ -152,37 +152,28 @@ fn key_of_default(column: &str) -> &'static str {
 
 fn columns(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
     for required in &subject.columns {
-        let column = table.columns.iter().find(|column| column.name == *required);
-        match column {
-            None => {
-                let known = table.columns.iter().map(|column| column.name.as_str());
-                let remedy = match nearest(required, known) {
-                    Some(name) => format!(
-                        "if you meant \"{name}\", correct it in [[outbox]]; otherwise add the column \"{required}\" to \
-                         {}",
-                        subject.table
-                    ),
-                    None => format!(
-                        "add the column \"{required}\" to {}, or name another one in [[outbox]]{}",
-                        subject.table,
-                        key_of_default(required)
-                    ),
-                };
-                found.push(Finding::error(
-                    codes::COLUMN_MISSING,
-                    subject_of(&subject.table),
-                    format!("the table has no column \"{required}\", which the router needs"),
-                    remedy,
-                ));
-            }
-            Some(column) if column.is_generated => found.push(Finding::error(
-                codes::COLUMN_GENERATED,
-                subject_of(&subject.table),
-                format!("the column \"{required}\" is generated, and generated columns are not published"),
-                "write the value into an ordinary column",
-            )),
-            Some(_) => {}
+        if table.columns.iter().any(|column| column.name == *required) {
+            continue;
         }
+        let known = table.columns.iter().map(|column| column.name.as_str());
+        let remedy = match nearest(required, known) {
+            Some(name) => format!(
+                "if you meant \"{name}\", correct it in [[outbox]]; otherwise add the column \"{required}\" to \
+                         {}",
+                subject.table
+            ),
+            None => format!(
+                "add the column \"{required}\" to {}, or name another one in [[outbox]]{}",
+                subject.table,
+                key_of_default(required)
+            ),
+        };
+        found.push(Finding::error(
+            codes::COLUMN_MISSING,
+            subject_of(&subject.table),
+            format!("the table has no column \"{required}\", which the router needs"),
+            remedy,
+        ));
     }
 }
 

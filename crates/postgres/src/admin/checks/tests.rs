@@ -26,7 +26,7 @@ fn subject() -> Subject {
 }
 
 fn column(name: &str) -> TableColumn {
-    TableColumn { name: name.to_owned(), type_name: "text".to_owned(), is_generated: false }
+    TableColumn { name: name.to_owned(), type_name: "text".to_owned(), is_generated: false, is_publishable: true }
 }
 
 fn entry() -> Entry {
@@ -198,7 +198,6 @@ fn reports_publication_and_table_problems_with_remedies() {
             "public.urgent inherits from the outbox",
             "an outbox of its own",
         ),
-        (|i| table(i).columns[1].is_generated = true, Error, "[column_generated]", "ordinary column"),
     ]);
 }
 

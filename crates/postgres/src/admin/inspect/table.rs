@@ -65,8 +65,10 @@ pub struct TableColumn {
     pub name: String,
     /// Its type as SQL names it.
     pub type_name: String,
-    /// Whether it is a generated column. PostgreSQL cannot publish those before version 18.
+    /// Whether it is a generated column.
     pub is_generated: bool,
+    /// Whether a publication can include it. Of the generated columns, PostgreSQL 18 can publish the stored ones.
+    pub is_publishable: bool,
 }
 
 const TABLE: &str = "
@@ -92,7 +94,8 @@ FROM heir JOIN pg_class c ON c.oid = heir.oid JOIN pg_namespace n ON n.oid = c.r
 WHERE NOT c.relispartition ORDER BY 1, 2";
 
 const COLUMNS: &str = "
-SELECT attname::text AS name, format_type(atttypid, atttypmod) AS type_name, attgenerated <> '' AS is_generated
+SELECT attname::text AS name, format_type(atttypid, atttypmod) AS type_name, attgenerated <> '' AS is_generated,
+       attgenerated = '' OR (attgenerated = 's' AND current_setting('server_version_num')::int >= 180000) AS is_publishable
 FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
 const MISSING: &str = "
@@ -181,6 +184,7 @@ async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
             name: field(row, "name")?,
             type_name: field(row, "type_name")?,
             is_generated: field(row, "is_generated")?,
+            is_publishable: field(row, "is_publishable")?,
         })
     };
     Ok(Table {

@@ -51,8 +51,8 @@ const DRIVER_ONLY: &[&str] = &[
 pub(super) fn split(rest: &str) -> Result<Values, SettingsError> {
     let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
     let mut values = match location.strip_prefix("//") {
-        Some(location) => split_url(location)?,
-        None => split_url(&format!("/{}", location.trim_start_matches('/')))?,
+        Some(location) => split_url("jdbc", location)?,
+        None => split_url("jdbc", &format!("/{}", location.trim_start_matches('/')))?,
     };
     let mut uses_tls = false;
     let mut verifies = true;

@@ -52,11 +52,11 @@ pub(super) fn split(text: &str) -> Result<Values, SettingsError> {
     let is_ours = |scheme: &str| scheme.split('+').next().is_some_and(|name| drivers::SCHEMES.contains(&name));
     match text.split_once("://") {
         Some(("ecto", rest)) => {
-            let mut values = split_url(rest)?;
+            let mut values = split_url("ecto", rest)?;
             drivers::apply_ecto_tls(rest, &mut values);
             Ok(values)
         }
-        Some((scheme, rest)) if is_ours(scheme) => split_url(rest),
+        Some((scheme, rest)) if is_ours(scheme) => split_url(scheme, rest),
         _ if drivers::is_npgsql(text) => Err(SettingsError::Syntax { reason: drivers::NPGSQL }),
         _ => keywords::split(text),
     }

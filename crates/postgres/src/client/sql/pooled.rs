@@ -41,11 +41,8 @@ pub(super) const INSUFFICIENT_PRIVILEGE: &str = "42501";
 pub(super) enum Peer {
     /// PostgreSQL itself.
     Server,
-    /// A pooler that passes `application_name` on, as PgBouncer does. PgBouncer keeps its server connection until every
-    /// request that it has forwarded is answered.
-    PgBouncerLike,
-    /// Any other pooler, such as Supavisor. It may take its server connection back whenever a transaction ends.
-    OtherPooler,
+    /// A pooler. It may take its server connection back whenever a transaction ends.
+    Pooler,
 }
 
 /// Returns a statement that applies a session's usual settings until the end of the transaction.
@@ -120,7 +117,7 @@ fn type_of(value: Parameter<'_>) -> Type {
 impl Session {
     /// Finds out whether a pooler is in the way. A pooler announces an invented process at the login, because it must
     /// route cancel requests itself. Also returns whether the server can [check its client](client_check).
-    pub(super) async fn identify_peer(&self, application_name: &str) -> Result<(Peer, bool), Error> {
+    pub(super) async fn identify_peer(&self) -> Result<(Peer, bool), Error> {
         let mut result = self.read_backend().await;
         if result.as_ref().is_err_and(client_check::note_rejection) {
             result = self.read_backend().await;
@@ -130,16 +127,12 @@ impl Session {
             Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => None,
             result => result?,
         };
-        let Some(backend) = backend else { return Ok((Peer::OtherPooler, false)) };
-        let checks_client = backend.len() > 2 && backend.text(2).is_some();
+        let Some(backend) = backend else { return Ok((Peer::Pooler, false)) };
+        let checks_client = backend.len() > 1 && backend.text(1).is_some();
         if backend.string("pid")?.parse().ok() == self.announced_pid().await {
             return Ok((Peer::Server, checks_client));
         }
-        // PgBouncer can append the client's address.
-        if !application_name.is_empty() && backend.string("name")?.starts_with(application_name) {
-            return Ok((Peer::PgBouncerLike, checks_client));
-        }
-        Ok((Peer::OtherPooler, checks_client))
+        Ok((Peer::Pooler, checks_client))
     }
 
     /// Makes a session of WAL mode stateless, because its start-up options have not arrived.
@@ -156,11 +149,9 @@ impl Session {
         Ok(())
     }
 
-    /// Reads the server's process ID and the application name, and tries the check of the client in a third column.
+    /// Reads the server's process ID, and tries the check of the client in a second column.
     async fn read_backend(&self) -> Result<Option<TextRow>, Error> {
-        let mut query =
-            "SELECT pg_catalog.pg_backend_pid() AS pid, pg_catalog.current_setting('application_name') AS name"
-                .to_owned();
+        let mut query = "SELECT pg_catalog.pg_backend_pid() AS pid".to_owned();
         if client_check::may_be_supported() {
             let exists = format!("pg_catalog.current_setting('{}', true) IS NOT NULL", client_check::SETTING);
             query += &format!(", CASE WHEN {exists} THEN {} END", local_client_check());
@@ -277,11 +268,11 @@ impl Session {
     /// Runs a statement that cannot be part of a transaction, without the timeouts of the database or role. The server
     /// abandons it if the client goes away.
     ///
-    /// This needs session settings. They are sent and reset together with the statement, so that PgBouncer keeps its
-    /// server connection meanwhile. Another pooler could pass the settings on to other clients, so it gets only the
-    /// statement, and the timeouts apply.
+    /// This needs session settings. A pooler could pass them on to other clients, because PgCat and Odyssey take their
+    /// server connection back after each query, and nothing distinguishes them from PgBouncer. So a pooler gets only
+    /// the statement, and the timeouts apply.
     pub(crate) async fn execute_without_timeouts(&self, statement: &str) -> Result<(), Error> {
-        if self.peer == Peer::OtherPooler {
+        if self.peer == Peer::Pooler {
             return self.execute_bare(statement).await;
         }
         let inherited = "SELECT name FROM pg_settings WHERE name IN ('statement_timeout', 'lock_timeout', \
@@ -296,9 +287,9 @@ impl Session {
         // A server on Windows rejects the check, and then only finishes the statement.
         let (set, _check, result, reset) = tokio::join!(
             biased;
-            self.execute_with_next(&set),
-            self.execute_with_next("SET client_connection_check_interval = 500"),
-            self.execute_with_next(statement),
+            self.execute_bare(&set),
+            self.execute_bare("SET client_connection_check_interval = 500"),
+            self.execute_bare(statement),
             self.execute_bare(&reset),
         );
         set.and(result).and(reset)

@@ -126,6 +126,7 @@ fn route_check(outbox: &Outbox, argument: &str) -> String {
     let router = &outbox.router;
     let is_unchanged = router.mapping().route_regex == Mapping::default().route_regex
         && router.mapping().topic_replacement.contains("${routedByValue}")
+        && router.mapping().shape.topic.is_none()
         && router.mapping().regex_router.is_none()
         && router.mapping().route_mapping.topics.is_empty();
     if !is_unchanged {

@@ -48,7 +48,9 @@ fn read_message(message: PubsubMessage) -> Result<Message, &'static str> {
     let mut fields = BTreeMap::new();
     for (name, value) in message.attributes {
         require((1..=256).contains(&name.len()), "an attribute's name has 1 to 256 bytes")?;
-        require(!name.to_lowercase().starts_with("goog"), "no attribute's name starts with goog")?;
+        // Google's client libraries send `googclient_traceparent` ("Pub/Sub OpenTelemetry tracing").
+        let is_reserved = name.to_lowercase().starts_with("goog") && !name.starts_with("googclient_");
+        require(!is_reserved, "no attribute's name starts with goog")?;
         require(value.len() <= 1024, "an attribute's value has at most 1,024 bytes")?;
         fields.insert(name, value.into_bytes());
     }

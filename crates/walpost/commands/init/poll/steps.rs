@@ -162,11 +162,11 @@ async fn wait_for_blockers(sql: &sql::Session, batch: &Batch, deadline: Instant)
 fn explain(batch: &Batch, error: PostgresError) -> SetupError {
     let hint = match error.sqlstate() {
         Some("42501") => "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL",
-        Some(LOCK_NOT_AVAILABLE) => "an open transaction is using the table, so run this command again",
-        Some(QUERY_CANCELED) if batch.is_concurrent() => {
+        Some(QUERY_CANCELED | LOCK_NOT_AVAILABLE) if batch.is_concurrent() => {
             "if source.url leads to a pooler, run this command with a direct URL in WALPOST_SOURCE__URL, so that it \
-             can turn statement_timeout off"
+             can turn the timeouts off"
         }
+        Some(LOCK_NOT_AVAILABLE) => "an open transaction is using the table, so run this command again",
         Some("23505" | "23502" | "23514") if batch.changes_existing_table() => {
             "set id under [poll.columns] to a unique or new column"
         }

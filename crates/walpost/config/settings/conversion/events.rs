@@ -235,23 +235,25 @@ impl Conversion<'_> {
         let shape = &router.mapping().shape;
         let is_header =
             |target: &Target| matches!(target, Target::Header(header) if header.eq_ignore_ascii_case(&name));
-        let placed = placements.iter().find(|placed| is_header(&placed.target)).map(|placed| &placed.column);
-        let shaped = shape.headers.iter().find(|(header, _)| header.eq_ignore_ascii_case(&name));
-        let source = placed.or(shaped.map(|(_, placeholder)| &placeholder.name));
+        let mut sources =
+            Vec::from_iter(placements.iter().find(|placed| is_header(&placed.target)).map(|placed| &placed.column));
+        if let Some((_, template)) = shape.headers.iter().find(|(header, _)| header.eq_ignore_ascii_case(&name)) {
+            sources.extend(template.placeholders().map(|placeholder| &placeholder.name));
+        }
         let mut published = shape.names();
         published.extend(placements.iter().map(|placed| placed.column.as_str()));
-        let is_identifying = source.is_some_and(|column| {
-            EventLabel::shows(column) || identifying.iter().any(|other| overlap(router, other, column))
-        });
+        let is_identifying = sources
+            .iter()
+            .any(|column| EventLabel::shows(column) || identifying.iter().any(|other| overlap(router, other, column)));
         // Another copy of the header's column would not be redacted.
         let is_copied = |column: &&String| {
             let copies = published.iter().filter(|other| overlap(router, other, column));
-            copies.count() > usize::from(source == Some(column))
+            copies.count() > sources.iter().filter(|source| *source == column).count()
         };
         let is_of_trace = ["traceparent", "tracestate", "baggage"].iter().any(|own| own.eq_ignore_ascii_case(&name));
         let trace_column = router.mapping().trace_column.as_ref().filter(|_| is_of_trace);
         let headers_column = router.mapping().headers_column.as_ref();
-        let copied = source.into_iter().chain(headers_column).chain(trace_column).find(is_copied);
+        let copied = sources.iter().copied().chain(headers_column).chain(trace_column).find(is_copied);
         let is_member = |column: &&String| match router.source(column) {
             Source::Json(field) => headers_column == Some(&field.column),
             _ => false,
@@ -262,11 +264,11 @@ impl Conversion<'_> {
             ))
             .hint("keep personal data out of it");
             self.error(field, reason);
-        } else if let Some(column) = source.filter(|column| is_in_body(router, column)) {
+        } else if let Some(column) = sources.iter().find(|column| is_in_body(router, column)) {
             let reason = conflict(format!("{column:?} supplies this header, and is a part of the payload"))
                 .hint("remove the header, and redact that path");
             self.error(field, reason);
-        } else if let Some(column) = source.filter(is_member) {
+        } else if let Some(column) = sources.iter().copied().find(is_member) {
             let reason = conflict(format!(
                 "{column:?} supplies this header, and headers_column publishes the same member without redaction"
             ))
@@ -276,9 +278,10 @@ impl Conversion<'_> {
             let reason = conflict(format!(
                 "the column {column:?} supplies this header, and is also published without redaction"
             ))
-            .hint("remove it from the body, the other headers or the placements");
+            .hint("remove it from the topic, the key, the body, the other headers or the placements");
             self.error(field, reason);
-        } else if source.or(trace_column).is_none()
+        } else if sources.is_empty()
+            && trace_column.is_none()
             && router.mapping().headers_column.is_none()
             && !name.starts_with("trace")
         {

@@ -1,5 +1,7 @@
-//! An SNS subscription filters by a message's attributes, of which there are only ten. So the headers that the file
-//! names must get one in every message.
+//! Passes the headers that the file names to the destination.
+//!
+//! An SNS subscription filters by a message's attributes, of which there are only ten, so those headers must get one in
+//! every message. With RabbitMQ, only those can become properties, because a row must not make its event expire.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +18,10 @@ use crate::config::settings::destination::Destination;
 impl Conversion<'_> {
     /// Passes the names to the destination, and rejects an outbox that has too many.
     pub(super) fn name_headers(&mut self, file: &raw::File, outboxes: &OutboxList, destination: &mut Destination) {
+        if *destination.kind == walpost_rabbitmq::KIND {
+            let headers = file.outboxes.iter().flat_map(|section| &section.headers.value.0);
+            destination.values.set_named_headers(&Vec::from_iter(headers.map(|header| header.name.as_str())));
+        }
         if *destination.kind != SNS {
             return;
         }

@@ -178,12 +178,13 @@ impl Conversion<'_> {
         mapping.route_mapping = self.route_mapping(section);
         let router = router?;
         self.check_type_header(section, &router);
-        let Shaped { shape, constant_headers } = self.shape(section, &router);
+        let Shaped { shape, constant_headers } = self.shape(section, &router, &mapping);
         mapping.shape = shape;
         mapping.constant_headers = constant_headers;
         let is_kafka = file.sink.r#type.value.is_some_and(|sink| sink.word() == "kafka");
         let routes_by_type = router.mapping().route_column == mapping.type_column;
-        mapping.orders_across_topics = section.order_across_topics.value.unwrap_or(routes_by_type && !is_kafka);
+        let key_has_several_topics = routes_by_type || mapping.shape.topic.is_some();
+        mapping.orders_across_topics = section.order_across_topics.value.unwrap_or(key_has_several_topics && !is_kafka);
         let mut values = file.destinations.iter().flat_map(|options| &options.values);
         mapping.has_type_header = values.any(|(_, property)| walpost_sink::uses_type(&property.name, &property.value));
         mapping.filters = self.filters(file, section, &router.mapping().route_column, &mapping.type_column);

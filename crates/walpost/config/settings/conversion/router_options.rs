@@ -3,10 +3,9 @@
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::router::{Mapping, Router, Target};
-use walpost_core::util::topic_name;
 
 use super::Conversion;
-use crate::config::field::Field;
+use super::templates::{ROUTE, Topic};
 use crate::config::finding::Place;
 use crate::config::problems::conflict;
 use crate::config::raw;
@@ -14,9 +13,6 @@ use crate::config::raw::poll::Layout;
 use crate::config::value::{Property, Text};
 
 pub(super) const PLACEMENT: &str = "table.fields.additional.placement";
-
-/// The placeholder of `topic` for the route in lower case.
-pub(super) const LOWER_ROUTE: &str = "{route|lower}";
 
 /// The router options of the layout `walpost`. The last two apply only if the configuration sets no placement.
 const WALPOST_DEFAULTS: [(&str, &str); 6] = [
@@ -56,7 +52,7 @@ impl Conversion<'_> {
     pub(super) fn router_options(&mut self, section: &raw::Outbox, layout: Layout, type_column: &str) -> Vec<Property> {
         let mut options = section.router.value.0.clone();
         for (key, name, value) in [
-            (&section.topic, "route.topic.replacement", self.replacement(&section.topic)),
+            (&section.topic, "route.topic.replacement", self.replacement(section)),
             (&section.id_column, "table.field.event.id", self.column(&section.id_column)),
             (&section.key_column, "table.field.event.key", self.column(&section.key_column)),
             (&section.payload_column, "table.field.event.payload", self.column(&section.payload_column)),
@@ -71,7 +67,8 @@ impl Conversion<'_> {
                 None => options.push(option(name, &value, key.place)),
             }
         }
-        let is_fixed = section.topic.value.as_ref().is_some_and(|topic| !topic.value.contains("{route"));
+        let is_fixed =
+            matches!(Topic::of(section), Some(Ok(Topic::OfRoute { replacement, .. })) if !replacement.contains(ROUTE));
         if is_fixed && find(&mut options, "route.topic.regex").is_some() {
             let reason = conflict("a value that does not match \"route.topic.regex\" would become the topic")
                 .hint("remove that option, or use {route}");
@@ -102,23 +99,12 @@ impl Conversion<'_> {
         options
     }
 
-    /// Returns the topic as a replacement string of the router.
-    fn replacement(&mut self, key: &Field<Option<Text>>) -> Option<String> {
-        let topic = &key.value.as_ref()?.value;
-        if topic.contains(LOWER_ROUTE) && topic.contains("{route}") {
-            self.error(key, conflict("a topic has either {route} or {route|lower}").hint("choose one"));
+    /// Returns the topic as a replacement string of the router, unless it joins columns.
+    fn replacement(&mut self, section: &raw::Outbox) -> Option<String> {
+        match Topic::of(section)?.map_err(|reason| self.error(&section.topic, reason)).ok()? {
+            Topic::OfRoute { replacement, .. } => Some(replacement),
+            Topic::Joined(_) => None,
         }
-        let template = topic.replace(LOWER_ROUTE, "{route}");
-        let example = template.replace("{route}", "a").replace("{schema}", "a");
-        if let Some(rule) = topic_name::broken_rule(&example) {
-            let reason = format!(
-                "{topic:?} is not a topic name: {rule}; the only placeholders are {{route}} and {{route|lower}}, for \
-                 the value in route_column, and {{schema}}"
-            );
-            self.error(key, reason);
-            return None;
-        }
-        Some(template.replace("{route}", "${routedByValue}").replace("{schema}", "${schema}"))
     }
 
     /// Rejects each configured header that would hide another one.

@@ -2,16 +2,16 @@
 
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::shape::Shape;
+use walpost_core::router::template::Template;
 use walpost_core::router::topic::RouteMapping;
-use walpost_core::router::{Router, Target};
+use walpost_core::router::{Mapping, Router, Target};
 use walpost_core::util::topic_name;
 use walpost_postgres::poll;
 
 use super::Conversion;
-use super::router_options::LOWER_ROUTE;
+use super::templates::Topic;
 use crate::config::problems::{conflict, missing_key, no_effect};
 use crate::config::raw::events::Steps;
-use crate::config::template::Content;
 use crate::config::{raw, time_format};
 
 /// The parts of an outbox's records that its section defines.
@@ -22,14 +22,19 @@ pub(super) struct Shaped {
 }
 
 impl Conversion<'_> {
-    pub(super) fn shape(&mut self, section: &raw::Outbox, router: &Router) -> Shaped {
+    /// `mapping` has the outbox's own keys so far, and `router` only Debezium's options.
+    pub(super) fn shape(&mut self, section: &raw::Outbox, router: &Router, mapping: &Mapping) -> Shaped {
         let mut shape = Shape { merges_payload: section.merge_payload.value, ..Shape::default() };
+        shape.topic = self.joined_topic(section, mapping);
+        shape.key = self.joined_key(section, mapping);
         self.check_header_names(section, router);
         let mut constant_headers = Vec::new();
         for header in &section.headers.value.0 {
-            match Content::parse(&header.value) {
-                Ok(Content::Constant(value)) => constant_headers.push((header.name.clone(), value)),
-                Ok(Content::Column(placeholder)) => shape.headers.push((header.name.clone(), placeholder)),
+            match Template::parse(&header.value) {
+                Ok(template) => match template.constant() {
+                    Some(value) => constant_headers.push((header.name.clone(), value.to_owned())),
+                    None => shape.headers.push((header.name.clone(), template)),
+                },
                 Err(reason) => {
                     self.findings.error(format!("{}.{}", section.headers.key, header.name), header.place, reason);
                 }
@@ -45,10 +50,13 @@ impl Conversion<'_> {
         }
         let pattern = &section.time_format.value.value;
         let format = time_format::compile(pattern).map_err(|reason| self.error(&section.time_format, reason)).ok();
+        if let Some(warning) = time_format::surprise(pattern) {
+            self.warn(&section.time_format, warning);
+        }
         if shape != Shape::default() {
             shape.time_format = format;
         } else if section.time_format.is_set() {
-            let reason = no_effect("it applies only to placeholders in [outbox.body] and [outbox.headers]")
+            let reason = no_effect("it applies only to placeholders, such as those of [outbox.body]")
                 .hint("add one, or remove this key");
             self.warn(&section.time_format, reason);
         }
@@ -79,7 +87,7 @@ impl Conversion<'_> {
     pub(super) fn route_mapping(&mut self, section: &raw::Outbox) -> RouteMapping {
         let has_option = |name: &str| section.router.value.0.iter().any(|option| option.name == name);
         let mut mapping = RouteMapping {
-            lowers_case: section.topic.value.as_ref().is_some_and(|topic| topic.value.contains(LOWER_ROUTE)),
+            lowers_case: matches!(Topic::of(section), Some(Ok(Topic::OfRoute { is_lower: true, .. }))),
             ..RouteMapping::default()
         };
         if mapping.lowers_case && has_option("route.topic.regex") {
@@ -136,8 +144,14 @@ impl Conversion<'_> {
                 let reason =
                     conflict(format!("poll mode changes the column {column:?}, so a retry would get other bytes"))
                         .hint("remove its placeholder, or give the poller another column under [poll.columns]");
+                let is_in =
+                    |template: Option<&Template>| template.is_some_and(|own| own.names().any(|own| own == name));
                 if shape.body_names().contains(&name) {
                     self.error(&section.body, reason);
+                } else if is_in(shape.key.as_ref()) {
+                    self.error(&section.key, reason);
+                } else if is_in(shape.topic.as_ref()) {
+                    self.error(&section.topic, reason);
                 } else {
                     self.error(&section.headers, reason);
                 }

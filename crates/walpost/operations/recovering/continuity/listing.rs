@@ -63,15 +63,16 @@ impl Continuity<'_> {
 }
 
 fn report(before: &Records, outbox: &OutboxFacts, listing: &Listing, rows: UnprovenRows<'_>) {
-    let has_new_scope = before.ranges_in_scope(outbox).is_empty();
+    let has_new_scope = before.has_changed_scope(outbox);
     let is_explained = listing.explained.contains(&rows.leaf.id);
     let message = if has_new_scope {
         "the earlier rows are unproven, because the sink type, a filter, the ID column or the server has changed"
     } else if is_explained {
         "some rows are unproven, because the table or its publication has changed"
+    } else if rows.leaf.name == outbox.table {
+        "some rows may have missed the stream, because the relay did not follow the table for a while"
     } else {
-        "some rows may have missed the stream, because the partition was attached, the configuration changed, or the slot \
-         was repaired"
+        "some rows may have missed the stream, because the relay did not follow their partition from its start"
     };
     let table = &outbox.table;
     let hint = Hint::new("pruning keeps them; for the ways to verify or remove them, run: ")
@@ -79,9 +80,8 @@ fn report(before: &Records, outbox: &OutboxFacts, listing: &Listing, rows: Unpro
     let finding = Finding::warning(codes::ROWS_UNPROVEN, format!("outbox {table}"), message, hint);
     let partition = (rows.leaf.name != *table).then(|| rows.leaf.name.to_string());
     log_finding!(&finding, %table, partition, rows = rows.count);
-    if has_new_scope || is_explained {
-        lasting::show_setting(finding, Lifetime::HOUR);
-    } else {
+    // After a deliberate change, nothing is wrong with the stream. Only a prune cares, and it says so itself.
+    if !has_new_scope && !is_explained {
         lasting::show(finding, Lifetime::HOUR);
     }
 }

@@ -29,6 +29,7 @@ use super::{Diagnosis, Fill, backfills, impossible, start, unfinished};
 use crate::config::Settings;
 use crate::config::settings::Store;
 use crate::exit::CommandError;
+use crate::operations::checking::schema_check::local_time;
 use crate::operations::checking::{reused_ids, schema_check};
 use crate::operations::reconfiguring::confirmation;
 use crate::operations::rows::changes::Changes;
@@ -155,8 +156,7 @@ impl LossAnalysis {
 
     /// Returns every reason why the gap cannot be filled.
     pub(crate) fn reasons(&self, fill: &Fill) -> Vec<Problem> {
-        let options = Fill { rows_are_kept: true, ..fill.clone() }.arguments();
-        let arguments = ["repair --fill", &options].concat();
+        let arguments = Fill { rows_are_kept: true, ..fill.clone() }.arguments();
         let consent = Hint::new("to fill with the rows that remain, run: ").walpost(arguments);
         let mut reasons = self.obstacles.clone();
         for (concern, problem) in &self.plan.concerns {
@@ -235,7 +235,7 @@ impl LossAnalysis {
         }
         match self.since {
             Some(since) => self.notes.extend(start::earlier_note(diagnosis, fill, since)),
-            None => self.obstacles.push(start::unknown(diagnosis)),
+            None => self.obstacles.push(start::unknown(diagnosis, fill)),
         }
         let mut errors = missing_privileges(settings, diagnosis).await?;
         errors.extend(diagnosis.publication_problem(settings));
@@ -282,6 +282,11 @@ impl LossAnalysis {
             selects_by_time: !diagnosis.is_automatic || is_marked || diagnosis.horizon.is_none(),
             tracks_commits: self.facts.commit_times != CommitTimes::Off,
         };
+        // A column in local time would move the start by hours, and so leave out unpublished rows.
+        let selects_by_column = by.is_some() || self.facts.commit_times != CommitTimes::Complete;
+        if selects_by_column && gap.start.horizon.is_none() {
+            self.refuse(local_time::of_table(sql, settings, outbox, shape).await?.as_slice());
+        }
         // These conditions need the ID column, whose absence is an obstacle.
         if self.obstacles.is_empty() {
             gap.columns.is_erased = erased::condition(sql, &gap.table, &tables::id_path(outbox)).await?;
@@ -318,6 +323,8 @@ async fn shared_facts(
         has_horizon: horizon.is_some(),
         commit_times: match repair::tracks_commits(sql).await? {
             TracksCommits::No => CommitTimes::Off,
+            // A dump loses the horizon, and gives all rows the commit time of the restore.
+            _ if fill.is_restored && horizon.is_none() => CommitTimes::Off,
             tracked if since.is_some_and(|since| tracked.reaches(since)) => CommitTimes::Complete,
             TracksCommits::Since(_) => CommitTimes::Partial,
         },

@@ -78,7 +78,12 @@ fn unknown_start_reason(diagnosis: &Diagnosis) -> Problem {
 }
 
 /// Returns the obstacle of a fill whose start is unknown.
-pub(super) fn unknown(diagnosis: &Diagnosis) -> Problem {
+pub(super) fn unknown(diagnosis: &Diagnosis, fill: &Fill) -> Problem {
+    if fill.is_restored && diagnosis.stored.is_none() {
+        let hint = "with a new source.slot, set name to the relay's name; or give --since a time before the oldest \
+                    unsent row. A copy must not publish; see `walpost man --read removal#make-a-staging-copy`";
+        return unknown_start_reason(diagnosis).hint(hint);
+    }
     let mut hint = Hint::new("give the start time with --since TIME");
     if let Some(settled) = settled(diagnosis) {
         let time = settled.to_rfc3339();

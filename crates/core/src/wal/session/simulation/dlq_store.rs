@@ -444,7 +444,10 @@ fn check(dead_letter: &DeadLetter, number: usize, oracle: &Oracle) {
     };
     let key = dead_letter.parking_key.as_ref().map(|key| (key.route.as_deref().map(topic_of), key.key.as_ref()));
     let follows_unroutable = key.is_some_and(|(route, _)| route.is_none()) && !oracle.unroutable_of(number).is_empty();
-    let topic = if follows_unroutable { None } else { event.routed_topic() };
+    // With templates, it follows an entry of its key in any topic.
+    let follows_other_topic = oracle.has_templates && key.is_some_and(|(route, _)| oracle.has_row_in(route, number));
+    let is_following = follows_unroutable || follows_other_topic;
+    let topic = if is_following { key.and_then(|(route, _)| route) } else { event.routed_topic() };
     assert_eq!(key, event.key.map(|key| (topic, key.as_bytes())), "key of event {number}");
     assert_eq!(record.map_or(number, |record| oracle.event_of(record)), number, "event in the dead letter's record");
     assert!(record.is_some() || event.defect.is_some(), "event {number} has lost its record");

@@ -12,6 +12,9 @@ use crate::position::{Identity, Timeline};
 use crate::protocol::lsn::Lsn;
 use crate::record::Record;
 
+/// The text that a template puts before each key.
+pub(super) const KEY_PREFIX: &str = "shop:";
+
 /// The committed events in WAL order, and the delivery state of each.
 #[derive(Debug, Default)]
 pub(super) struct Oracle {
@@ -24,6 +27,8 @@ pub(super) struct Oracle {
     unroutable: BTreeMap<(usize, &'static str), Vec<usize>>,
     /// Whether keys are parked, so that no event may overtake a dead letter of its key.
     pub(super) is_parking: bool,
+    /// Whether templates build the topic and the key.
+    pub(super) has_templates: bool,
     /// Whether each topic was ever missing or denied to the relay.
     pub(super) were_closed: [bool; TOPICS.len()],
     pub(super) duplicates: u64,
@@ -110,7 +115,7 @@ impl Oracle {
         assert!(!event.is_bad, "the broker accepted bad event {number}");
         match &event.first {
             None => {
-                event.check_first(number, record);
+                event.check_first(number, record, if self.has_templates { KEY_PREFIX } else { "" });
                 event.first = Some(record.clone());
                 if !event.is_dead_lettered && !event.is_delayed {
                     let newest = self.newest[partition].replace(number);
@@ -154,6 +159,12 @@ impl Oracle {
     pub(super) fn unroutable_of(&self, number: usize) -> &[usize] {
         let Event { table, key, .. } = self.events[number];
         key.and_then(|key| self.unroutable.get(&(table, key))).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns whether an event with the table and key of this one goes to `topic`.
+    pub(super) fn has_row_in(&self, topic: Option<usize>, number: usize) -> bool {
+        let Event { table, key, .. } = self.events[number];
+        topic.zip(key).is_some_and(|(topic, key)| self.of_key.contains_key(&(table, topic, key)))
     }
 
     /// Delivers a record that the relay has already withdrawn.
@@ -335,7 +346,7 @@ impl Event {
 
     /// Checks the first record of an event. The record has the timeline of the session's server, which may be later
     /// than the timeline of the commit.
-    fn check_first(&self, number: usize, record: &Record) {
+    fn check_first(&self, number: usize, record: &Record, key_prefix: &str) {
         let Identity { timeline: Timeline(timeline), commit_lsn, ordinal } = record.identity;
         assert!(!self.is_lost || self.is_dead_lettered, "event {number} was delivered after a failover lost it");
         assert!(timeline >= self.identity.timeline.0, "event {number} has an older timeline than its commit");
@@ -345,6 +356,7 @@ impl Event {
             "identity of event {number}"
         );
         assert_eq!(record.value.as_ref(), Some(&self.payload), "payload of event {number}");
-        assert_eq!(record.key.as_deref(), self.key.map(str::as_bytes), "key of event {number}");
+        let key = self.key.map(|key| Bytes::from(format!("{key_prefix}{key}")));
+        assert_eq!(record.key, key, "key of event {number}");
     }
 }

@@ -167,7 +167,11 @@ impl Server {
             .map(|_| match random.below(16) {
                 0..10 if !is_unrelated => {
                     ordinal += 1;
-                    let event = self.spread.event(random, oracle.events.len(), identity(ordinal - 1), bad);
+                    let mut event = self.spread.event(random, oracle.events.len(), identity(ordinal - 1), bad);
+                    if oracle.has_templates {
+                        // A template makes a bad row of a NULL key.
+                        event.key.get_or_insert(KEYS[0]);
+                    }
                     let shape = if event.defect == Some(Defect::Column) { NARROW } else { shape };
                     Change::Event { event: oracle.commit(event), shape }
                 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use super::broker::Broker;
 use super::dlq_store::{self, DlqStore, StoreAnswer, StoreCommand};
 use super::model::SessionModel;
-use super::oracle::{Defect, Oracle};
+use super::oracle::{Defect, KEY_PREFIX, Oracle};
 use super::scenario::{Coverage, Rates, random_settings, retry_limits};
 use super::server::{OTHER_ROUTES, Server, Stream, TABLES, TOPICS};
 use super::shipped::{Registry, Shipped};
-use super::{DEFERRING_SEEDS, ISOLATING_SEEDS, SHIPPED_SEEDS};
+use super::{DEFERRING_SEEDS, ISOLATING_SEEDS, SHIPPED_SEEDS, TEMPLATE_SEEDS};
 use crate::codes;
 use crate::delivery::attempts::RetryLimits;
 use crate::diagnostics::failure::Class;
@@ -23,6 +23,7 @@ use crate::protocol::frame::{Frame, Keepalive};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::Message;
 use crate::router::outbox::{Outbox, Outboxes};
+use crate::router::template::Template;
 use crate::router::{Mapping, Router};
 use crate::table::TableName;
 use crate::table::description::Description;
@@ -105,6 +106,7 @@ impl World {
         world.dlq.is_table = defers || seed.is_multiple_of(2);
         world.broker.isolates_keys = seed >= ISOLATING_SEEDS;
         world.shipped = (seed % DEFERRING_SEEDS >= SHIPPED_SEEDS).then(|| Shipped::new(seed));
+        world.oracle.has_templates = world.shipped.is_none() && seed % SHIPPED_SEEDS >= TEMPLATE_SEEDS;
         let start = world.first_start.clone();
         world.session = world.new_session(RetryLimits::default(), start);
         world
@@ -114,7 +116,8 @@ impl World {
         let mut settings = Settings { retry_limits, isolates_keys: self.broker.isolates_keys, ..self.settings.clone() };
         start.deferral = self.dlq.deferral(&self.oracle);
         let Some(shipped) = &mut self.shipped else {
-            return Session::new(settings, configured(self.is_config_fixed), start, self.now);
+            let outboxes = if self.oracle.has_templates { with_templates } else { configured };
+            return Session::new(settings, outboxes(self.is_config_fixed), start, self.now);
         };
         shipped.begin(&mut settings, &mut start);
         if let Some((position, awaits_stop)) = shipped.last_position(&self.server) {
@@ -703,6 +706,20 @@ pub(super) fn with_registry(is_config_fixed: bool) -> Outboxes {
     };
     let both =
         OUTBOXES.get_or_init(|| [false, true].map(|is_fixed| configured(is_fixed).iter().map(add_registry).collect()));
+    Arc::clone(&both[usize::from(is_config_fixed)])
+}
+
+/// Like [`configured`], with templates that give the same topics, and keys with [`KEY_PREFIX`].
+fn with_templates(is_config_fixed: bool) -> Outboxes {
+    static OUTBOXES: OnceLock<[Outboxes; 2]> = OnceLock::new();
+    let add_templates = |outbox: &Outbox| {
+        let mut mapping = outbox.router.mapping().clone();
+        mapping.shape.topic = Template::parse("outbox.event.{aggregatetype|lower}").ok();
+        mapping.shape.key = Template::parse(&format!("{KEY_PREFIX}{{aggregateid}}")).ok();
+        Outbox { table: outbox.table.clone(), router: Router::new(mapping).expect("the templates are valid") }
+    };
+    let both =
+        OUTBOXES.get_or_init(|| [false, true].map(|is_fixed| configured(is_fixed).iter().map(add_templates).collect()));
     Arc::clone(&both[usize::from(is_config_fixed)])
 }
 
