@@ -167,3 +167,21 @@ fn status_fails_if_every_row_dies_although_sent_rows_are_deleted() {
     rig.wait_for_count("status = 'dead'", 3);
     rig.status_of(&relay, &[]).assert_said(10, &["[poll_newest_rows_dead]"]);
 }
+
+#[test]
+fn rows_that_exceed_the_limit_on_bytes_go_out_with_all_others() {
+    for (label, ordering) in [("poll_large_keys", "'key'"), ("poll_large_claims", "'none'")] {
+        let mut rig = Polling::ready(label);
+        rig.set("poll", "ordering", ordering);
+        // No claim expires during the test.
+        rig.set("poll", "lease_ms", "600000");
+        rig.set("limits", "in_flight_bytes", "65536");
+        rig.write(1, 300, 40);
+        rig.sql("UPDATE outbox SET headers = jsonb_build_object('padding', repeat('x', 100000)) WHERE id % 7 = 0");
+        let _relay = rig.start_polling();
+        rig.wait_until_all_sent();
+        let mut numbers = rig.numbers();
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(1..=300), "{ordering}");
+    }
+}

@@ -5,7 +5,9 @@
 
 use anyhow::Result;
 
-use crate::contestant::Contestant::{self, Baseline, DebeziumTuned, ExactlyOnce, Kafka, Uncompressed};
+use crate::contestant::Contestant::{
+    self, Baseline, DebeziumExactlyOnce, DebeziumTuned, ExactlyOnce, ExactlyOnceBaseline, Kafka, Uncompressed,
+};
 use crate::network::Network;
 use crate::outbox::Outbox;
 use crate::testbed::Testbed;
@@ -32,7 +34,8 @@ struct SteadyLoad<'a> {
 /// given, they replace that of each load.
 pub(crate) fn plans(partitions: &[u32], round_trips: &[u32], scale: f64) -> Vec<Plan> {
     let first_count = partitions.get(..1).unwrap_or_default();
-    let everybody = &[Kafka, Uncompressed, Baseline, ExactlyOnce, DebeziumTuned];
+    let everybody =
+        &[Kafka, Uncompressed, Baseline, ExactlyOnce, ExactlyOnceBaseline, DebeziumTuned, DebeziumExactlyOnce];
     let pair = &[Kafka, DebeziumTuned];
     let bursts = Pace { per_transaction: 50, ..Pace::new(50, SECONDS) };
     let steady_loads = [
@@ -64,15 +67,19 @@ fn networks(partitions: &[u32], round_trips: &[u32], default_round_trip_ms: u32)
 }
 
 /// Runs unmeasured turns, until the JVMs of the brokers and of Debezium have compiled their busy code.
-pub(crate) fn warm_up(testbed: &Testbed, has_debezium: bool, scale: f64) -> Result<()> {
+pub(crate) fn warm_up(testbed: &Testbed, plans: &[Plan], scale: f64) -> Result<()> {
     println!("==> Warming up the cluster");
     let network = Network { round_trip_ms: 2, partitions: PARTITIONS[0] };
-    let contestants = if has_debezium { [Kafka, DebeziumTuned] } else { [Kafka, Kafka] };
+    let takes_part = |contestant| plans.iter().any(|plan| plan.contestants.contains(&contestant));
+    let mut contestants = vec![Kafka, if takes_part(DebeziumTuned) { DebeziumTuned } else { Kafka }];
     let shape = Shape { topics: network.topics(), ..Shape::fifties(300_000) };
     let backlog = Outbox::create(testbed)?.load(shape.scaled(scale))?;
-    for contestant in contestants {
+    for &contestant in &contestants {
         let figures = drain::whole(testbed, &backlog, contestant, Some(network))?;
         println!("    warm-up  {contestant:<22} {figures}");
+    }
+    if takes_part(DebeziumExactlyOnce) {
+        contestants.push(DebeziumExactlyOnce);
     }
     for contestant in contestants.repeat(2) {
         let figures = steady::turn(testbed, Pace::new(400, 2 * SECONDS).scaled(scale), contestant, Some(network))?;

@@ -37,6 +37,8 @@ pub(crate) enum Contestant {
     Debezium,
     /// Debezium tuned for the workload.
     DebeziumTuned,
+    /// The same with Kafka Connect's exactly-once delivery.
+    DebeziumExactlyOnce,
     /// walpost in poll mode, publishing to Kafka.
     Poll,
     /// The textbook claim-and-mark loop.
@@ -85,6 +87,8 @@ pub(crate) enum Contestant {
     PythonPublisher,
     /// The binary of `--baseline`, with the same destination.
     Baseline,
+    /// The binary of `--baseline` with exactly-once delivery.
+    ExactlyOnceBaseline,
     /// The binary of `--baseline` in poll mode, on the table that it creates.
     PollBaseline,
     /// Debezium Server with its HTTP sink.
@@ -94,7 +98,10 @@ pub(crate) enum Contestant {
 impl Contestant {
     /// Returns whether the contestant is another product, which runs only on request.
     pub(crate) fn is_peer(self) -> bool {
-        matches!(self, Self::Debezium | Self::DebeziumTuned | Self::DebeziumServer | Self::Namastack)
+        matches!(
+            self,
+            Self::Debezium | Self::DebeziumTuned | Self::DebeziumExactlyOnce | Self::DebeziumServer | Self::Namastack
+        )
     }
 
     /// Returns whether the contestant polls the table instead of reading the WAL.
@@ -116,7 +123,12 @@ impl Contestant {
     }
 
     pub(crate) fn is_baseline(self) -> bool {
-        matches!(self, Self::Baseline | Self::PollBaseline)
+        matches!(self, Self::Baseline | Self::ExactlyOnceBaseline | Self::PollBaseline)
+    }
+
+    /// Returns whether the contestant is walpost with exactly-once delivery.
+    pub(crate) fn is_exactly_once(self) -> bool {
+        matches!(self, Self::ExactlyOnce | Self::ExactlyOnceBaseline)
     }
 }
 
@@ -129,6 +141,7 @@ impl fmt::Display for Contestant {
             Self::Kafka => "walpost, Kafka",
             Self::Uncompressed => "walpost, uncompressed",
             Self::ExactlyOnce => "walpost, exactly once",
+            Self::ExactlyOnceBaseline => "baseline, exactly once",
             Self::Unstreamed => "walpost, protocol 1",
             Self::Deferring => "walpost, deferring",
             Self::TwoShards => "walpost, two shards",
@@ -137,6 +150,7 @@ impl fmt::Display for Contestant {
             Self::Replay => "walpost replay",
             Self::Debezium => "Debezium",
             Self::DebeziumTuned => "Debezium, tuned",
+            Self::DebeziumExactlyOnce => "Debezium, exactly once",
             Self::Poll => "walpost, poll mode",
             Self::Textbook => "textbook loop",
             Self::TextbookParallel => "textbook, four workers",

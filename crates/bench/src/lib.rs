@@ -133,8 +133,7 @@ fn measure(options: &Options) -> Result<Report> {
             drop(testbed);
             testbed = start_testbed(options, cluster::BROKERS)?;
         }
-        let has_debezium = on_cluster.iter().any(|plan| plan.contestants.contains(&Contestant::DebeziumTuned));
-        cluster::warm_up(&testbed, has_debezium, options.scale.min(1.0)).context("cannot warm up the cluster")?;
+        cluster::warm_up(&testbed, &on_cluster, options.scale.min(1.0)).context("cannot warm up the cluster")?;
         for plan in &on_cluster {
             run.measure(&testbed, plan)?;
         }

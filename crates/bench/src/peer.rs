@@ -1,8 +1,9 @@
-//! Runs Debezium with its Outbox Event Router in a standalone Kafka Connect worker.
+//! Runs Debezium with its Outbox Event Router in a Kafka Connect worker.
 
 use anyhow::{Context as _, Result};
 use walpost_testkit::servers::{Connectors, Database, Debezium, debezium_server, spawn_dependent};
 
+use crate::contestant::Contestant;
 use crate::machine;
 use crate::network::Network;
 use crate::outbox::{PUBLICATION, TABLE};
@@ -99,9 +100,13 @@ pub(crate) fn start(setup: &Setup<'_>, tuning: Tuning) -> Result<Running> {
     if setup.network.is_none() {
         return Ok(Running::Peer(start_worker(setup, Some(&options))?.into()));
     }
-    let worker = match setup.testbed.worker.get() {
+    let shared = match setup.contestant {
+        Contestant::DebeziumExactlyOnce => &setup.testbed.transactional_worker,
+        _ => &setup.testbed.worker,
+    };
+    let worker = match shared.get() {
         Some(worker) => worker,
-        None => start_worker(setup, None).map(|worker| setup.testbed.worker.get_or_init(|| worker))?,
+        None => start_worker(setup, None).map(|worker| shared.get_or_init(|| worker))?,
     };
     let connectors = worker.connectors();
     connectors.put(&slot, &options)?;
@@ -132,7 +137,10 @@ pub(crate) fn start_server(database: &Database, slot: &str, sink: Vec<(String, S
 }
 
 fn start_worker(setup: &Setup<'_>, connector: Option<&[(&str, &str)]>) -> Result<Debezium> {
-    let builder = Debezium::builder(&setup.bootstrap()).jvm(JVM);
+    let mut builder = Debezium::builder(&setup.bootstrap()).jvm(JVM);
+    if setup.contestant == Contestant::DebeziumExactlyOnce {
+        builder = builder.distributed("connect").property("exactly.once.source.support", "enabled");
+    }
     let worker = connector.into_iter().fold(builder, |builder, options| builder.connector(options)).start()?;
     let pid = worker.identity().context("Kafka Connect has exited")?.pid();
     setup.testbed.peer.get_or_init(|| describe(pid));

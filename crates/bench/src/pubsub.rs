@@ -54,7 +54,7 @@ impl Case {
     /// The backlogs differ in size, so that each turn takes a few seconds.
     pub(crate) fn new(server: Server, keys: Keys, scale: f64) -> Self {
         let events = match (server, keys) {
-            (Server::StandIn, Keys::Distinct) => 10_000,
+            (Server::StandIn, Keys::Distinct) => 20_000,
             (Server::StandIn, Keys::One) => 100_000,
             (Server::StandIn, Keys::Absent) => 300_000,
             (Server::Emulator, Keys::Distinct) => 3_000,

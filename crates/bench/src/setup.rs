@@ -127,7 +127,7 @@ impl<'a> Setup<'a> {
     fn start(&self, arguments: &[&str], tuning: Tuning) -> Result<Running> {
         Ok(match self.contestant {
             Contestant::Debezium => peer::start(self, Tuning::None)?,
-            Contestant::DebeziumTuned => peer::start(self, tuning)?,
+            Contestant::DebeziumTuned | Contestant::DebeziumExactlyOnce => peer::start(self, tuning)?,
             poller if poller.polls() => Running::Poller(Poller::start(self)?.into()),
             _ => Running::Relays(self.relays.iter().map(|relay| relay.begin(arguments)).collect::<Result<_, _>>()?),
         })
@@ -173,7 +173,7 @@ impl<'a> Setup<'a> {
 
     fn prepare_relay(&self, publication: &str) -> Result<Walpost> {
         let walpost = Walpost::new(self.testbed.program(self.contestant), &self.config(publication))?;
-        if self.contestant == Contestant::ExactlyOnce {
+        if self.contestant.is_exactly_once() {
             // In exactly-once mode, walpost uses a slot that it did not create only after `adopt-slot`.
             succeed(&walpost, "checkpoint adopt-slot")?;
         }
@@ -218,7 +218,7 @@ impl<'a> Setup<'a> {
         if self.contestant == Contestant::Deferring {
             return config.set("dead_letter", "on_closed_route", r#""defer""#);
         }
-        if self.contestant != Contestant::ExactlyOnce {
+        if !self.contestant.is_exactly_once() {
             return config;
         }
         config.set("checkpoint", "store", r#""kafka""#).set(

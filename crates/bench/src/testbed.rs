@@ -44,6 +44,8 @@ pub(crate) struct Testbed {
     pub(crate) contracts: Fixtures,
     /// The Kafka Connect worker of the network workloads. It keeps running between turns, so that its JVM stays warm.
     pub(crate) worker: OnceCell<Debezium>,
+    /// The same for exactly-once delivery, which is a setting of the worker.
+    pub(crate) transactional_worker: OnceCell<Debezium>,
     /// Debezium's versions and settings, recorded when it first runs.
     pub(crate) peer: OnceCell<String>,
     /// The same for namastack.
@@ -68,6 +70,7 @@ impl Testbed {
             baseline: None,
             contracts,
             worker,
+            transactional_worker: OnceCell::new(),
             peer,
             namastack: OnceCell::new(),
             idle_timeout,

@@ -18,6 +18,7 @@
 
 mod batch;
 mod failures;
+mod large_rows;
 mod leases;
 mod pace;
 mod poller;
@@ -30,6 +31,7 @@ pub mod work_time;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use large_rows::Room;
 pub use poller::{Poller, Status};
 pub use publisher::Fatal;
 
@@ -129,6 +131,8 @@ pub struct Read {
     pub tokens: Vec<i64>,
     /// The limits for each bucket. The row that crosses the byte limit is the last one.
     pub limit: Window,
+    /// What all buckets together may take of the rows that exceed that byte limit by themselves.
+    pub room: Room,
     /// The keys whose rows the read leaves out.
     pub skipped_keys: Vec<i64>,
 }
@@ -157,13 +161,15 @@ pub struct Rows {
     pub bytes: usize,
     /// Whether the bucket may have more rows that are due.
     pub has_more: bool,
+    /// The size of the large row before which the read has ended, because it had no [`Room`].
+    pub waiting_bytes: Option<usize>,
 }
 
 impl Rows {
     /// Creates the result for a bucket without rows.
     #[must_use]
     pub fn new(bucket: u8) -> Self {
-        Self { bucket, claim: None, rows: Vec::new(), bytes: 0, has_more: false }
+        Self { bucket, claim: None, rows: Vec::new(), bytes: 0, has_more: false, waiting_bytes: None }
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 pub use lookup::TopicLookup;
 use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
+use rdkafka::metadata::MetadataPartition;
 use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
 use walpost_core::codes;
@@ -40,11 +41,18 @@ const SHORT_RETENTION_MS: u64 = 86_400_000;
 /// The clock skew to allow for: one minute.
 const SKEW_MS: u64 = 60_000;
 
+/// From this many partitions on one broker, a Kafka transaction is slow. The benchmark's `cluster` workload has given the
+/// median latency for each.
+const MANY_PARTITIONS: usize = 20;
+const MILLIS_PER_PARTITION: usize = 50;
+
 /// A topic that the brokers have described.
 struct Existing {
     name: String,
     /// The lowest number of replicas of its partitions.
     replicas: usize,
+    /// The leader of each partition.
+    leaders: Vec<i32>,
 }
 
 /// Checks the settings, the brokers and these topics.
@@ -156,14 +164,15 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
     let mut existing = Vec::new();
     for topic in topics {
         match check_topic(&client, settings, topic, deadline) {
-            Ok(replicas) => {
-                existing.push(Existing { name: topic.clone(), replicas });
-                findings.extend(single_replica(topic, replicas));
+            Ok(found) => {
+                findings.extend(single_replica(topic, found.replicas));
+                existing.push(found);
             }
             Err(finding) => findings.push(finding),
         }
     }
     findings.extend(idempotence::finding(&client));
+    findings.extend(transaction_latency(&existing));
     (findings, existing)
 }
 
@@ -228,8 +237,8 @@ fn unreachable(settings: &Settings, context: &Context) -> Finding {
     }
 }
 
-/// Returns the lowest number of replicas of a topic's partitions, or the reason why the topic is unusable.
-fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Instant) -> Result<usize, Finding> {
+/// Describes a topic, or returns the reason why it is unusable.
+fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Instant) -> Result<Existing, Finding> {
     let subject = subject_of(topic);
     if !is_legal_topic(topic) {
         return Err(Finding::error(
@@ -246,7 +255,16 @@ fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Inst
     let brokers = metadata.brokers().len();
     match metadata.topics().iter().find(|found| found.name() == topic) {
         Some(found) => match found.error() {
-            None => Ok(found.partitions().iter().map(|partition| partition.replicas().len()).min().unwrap_or_default()),
+            None => Ok(Existing {
+                name: topic.to_owned(),
+                replicas: found
+                    .partitions()
+                    .iter()
+                    .map(|partition| partition.replicas().len())
+                    .min()
+                    .unwrap_or_default(),
+                leaders: found.partitions().iter().map(MetadataPartition::leader).collect(),
+            }),
             Some(error) => Err(topic_error(settings, &subject, topic, brokers, error)),
         },
         None => Err(missing(settings, &subject, topic, brokers)),
@@ -287,6 +305,23 @@ fn missing(settings: &Settings, subject: &str, topic: &str, brokers: usize) -> F
     };
     let finding = Finding::new(severity, codes::TOPIC_MISSING, subject, message, Hint::new(advice).shell(create));
     finding.of_topic(topic)
+}
+
+/// Returns the latency to expect with exactly-once delivery, if it is high. A broker takes a transaction's requests in
+/// turn, and each waits for replication.
+fn transaction_latency(topics: &[Existing]) -> Option<Finding> {
+    let mut led = BTreeMap::<i32, usize>::new();
+    for leader in topics.iter().filter(|topic| topic.replicas > 1).flat_map(|topic| &topic.leaders) {
+        *led.entry(*leader).or_default() += 1;
+    }
+    let most = led.into_values().max().filter(|most| *most >= MANY_PARTITIONS)?;
+    let seconds = (most * MILLIS_PER_PARTITION) as f64 / 1000.0;
+    let message = format!(
+        "one broker leads {most} of their partitions, so exactly-once delivery takes about {seconds:.1} s under load if \
+         the brokers are 10 ms apart"
+    );
+    let hint = "for less, use fewer partitions; see `walpost man --read exactly-once#costs`";
+    Some(Finding::note(codes::TRANSACTION_LATENCY, "topics", message, hint))
 }
 
 fn single_replica(topic: &str, replicas: usize) -> Option<Finding> {
@@ -467,6 +502,17 @@ fn remaining(deadline: Instant) -> Duration {
 mod tests {
     use super::*;
     use crate::settings::Limits;
+
+    #[test]
+    fn many_replicated_partitions_get_the_latency_to_expect() {
+        let topic = |replicas, partitions| Existing {
+            name: "orders".to_owned(),
+            replicas,
+            leaders: (0..partitions).map(|partition| partition % 3).collect(),
+        };
+        assert_eq!(transaction_latency(&[topic(3, 12), topic(1, 240)]), None);
+        assert!(transaction_latency(&[topic(3, 120), topic(3, 120)]).unwrap().what.contains("leads 80"));
+    }
 
     #[test]
     fn reports_weak_topic_settings_with_a_remedy() {

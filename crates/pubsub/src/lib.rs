@@ -68,7 +68,7 @@ const KEYS: &[Key] = &[
     },
     Key {
         name: "concurrency",
-        value: ValueType::Number { default: 64, max: 1000 },
+        value: ValueType::Number { default: 384, max: 1000 },
         is_required: false,
         samples: ["256", "16"],
         doc: &["The most requests at one time, from 1 to 1000. Timeouts and throttling lower their number."],

@@ -43,7 +43,7 @@ impl Destination for Options {
     }
 
     fn validate(&self, message: &Message) -> Result<(), SendError> {
-        encoding::encode(message).map(drop)
+        encoding::check(message).map(drop)
     }
 
     fn connect(self: Arc<Self>) -> Pending<Arc<dyn Connection>> {
@@ -72,19 +72,21 @@ impl Connection for PubSub {
 
     fn send_run(self: Arc<Self>, first: Message, later: Vec<Message>) -> Pending<usize> {
         Box::pin(async move {
-            let mut messages = encoding::encode_run(&first, &later)?;
             let topic = &*first.record.topic;
             let may_be_one_message =
                 |error: &SendError| matches!(error.kind, ErrorKind::Rejected | ErrorKind::Ambiguous);
+            let mut later = &later[..];
             loop {
-                match self.api.publish(topic, &messages).await {
+                let request = encoding::encode_run(&first, later)?;
+                let messages = request.messages;
+                match self.api.publish(topic, request).await {
                     Ok(()) => {
-                        self.run_limits.accepted(topic, messages.len());
-                        return Ok(messages.len() - 1);
+                        self.run_limits.accepted(topic, messages);
+                        return Ok(messages - 1);
                     }
                     // The rest of the run comes back in a later one.
-                    Err(error) if may_be_one_message(&error) && messages.len() > 1 => {
-                        messages.truncate(self.run_limits.refused(topic, messages.len()));
+                    Err(error) if may_be_one_message(&error) && messages > 1 => {
+                        later = &later[..self.run_limits.refused(topic, messages) - 1];
                     }
                     Err(error) => return Err(error),
                 }

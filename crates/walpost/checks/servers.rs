@@ -109,6 +109,8 @@ pub(super) async fn destination(context: &Context) -> Checked {
         #[cfg(feature = "kafka")]
         Sink::Kafka(kafka) => {
             let mut findings = walpost_kafka::check::findings(kafka, &topics).await;
+            let is_exactly_once = factory::wanted(settings).is_exactly_once;
+            findings.retain(|finding| finding.code != codes::TRANSACTION_LATENCY || is_exactly_once);
             findings.extend(own_topics(context).await);
             findings
         }

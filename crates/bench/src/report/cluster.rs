@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::page::{cell, table};
 use super::{Contest, Metric};
-use crate::contestant::Contestant::{self, Baseline, DebeziumTuned, Kafka};
+use crate::contestant::Contestant::{self, Baseline, DebeziumExactlyOnce, DebeziumTuned, ExactlyOnce, Kafka};
 use crate::workload::Task;
 
 const LATENCY: &[Metric] = &[Metric::P50Ms, Metric::P99Ms];
@@ -78,6 +78,12 @@ fn ratio_rows(contest: &Contest, others: &[Contestant]) -> Vec<Vec<String>> {
         let mut row = case_of(contest);
         row.push(metric.heading().to_owned());
         row.extend(others.iter().map(|other| cell(contest.ratio(Kafka, *other, metric), 2)));
+        rows.push(row);
+    }
+    if let Some(ratio) = contest.ratio(ExactlyOnce, DebeziumExactlyOnce, Metric::P50Ms) {
+        let mut row = case_of(contest);
+        row.extend(["p50 ms, both exactly once".to_owned(), cell(Some(ratio), 2)]);
+        row.resize(row.len() + others.len() - 1, String::new());
         rows.push(row);
     }
     rows

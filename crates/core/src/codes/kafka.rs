@@ -123,6 +123,8 @@ section! {
         "A topic's keys now use the confirmed number of partitions, or the lower one of a recreated topic.";
     TOPIC_SETTINGS_UNREADABLE = "topic_settings_unreadable":
         "The principal may not describe the topic's settings. Grant `DescribeConfigs`.";
+    TRANSACTION_LATENCY = "transaction_latency" (Lasting):
+        "The topics have many partitions, so [exactly-once delivery](exactly-once.md#costs) has a high latency.";
     TOPIC_SINGLE_REPLICA = "topic_single_replica" (Lasting): "The topic has one replica, so it can lose records.";
     TOPIC_TOO_FEW_REPLICAS = "topic_too_few_replicas" (Lasting):
         "`min.insync.replicas` exceeds the replication factor. Before Kafka 3.7, the topic takes no record.";

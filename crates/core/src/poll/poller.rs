@@ -10,7 +10,7 @@ use super::leases::{Leases, idle_renewal_age, request_interval, valid_until};
 use super::pace::Pace;
 use super::publisher::{Fatal, Publisher};
 use super::work_time::WorkTime;
-use super::{BUCKETS, Grant, Outcomes, Read, Request, Row, Rows, Settings, slow_keys};
+use super::{BUCKETS, Grant, Outcomes, Read, Request, Row, Rows, Settings, large_rows, slow_keys};
 use crate::delivery::breaker::Breaker;
 use crate::diagnostics::failure::Failure;
 use crate::pause::Paused;
@@ -21,7 +21,7 @@ use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
 /// The shortest time between two reads that do not fill their batches, and between two offers to a full sink.
-const SHORT_WAIT: Duration = Duration::from_millis(6);
+const SHORT_WAIT: Duration = Duration::from_millis(2);
 
 /// The shortest time between two reads of the other buckets while one has a backlog. Reading that bucket again
 /// includes them anyway.
@@ -103,6 +103,7 @@ pub struct Poller {
     /// When the outstanding read was requested, and its buckets.
     reading: Option<(Moment, Vec<u8>)>,
     read_rows: usize,
+    waiting_for_room: large_rows::Queue,
     /// The buckets whose last read filled its batch.
     backlogged: BTreeSet<u8>,
     skipping: slow_keys::Skipping,
@@ -142,6 +143,7 @@ impl Poller {
             busy: BTreeMap::new(),
             reading: None,
             read_rows: FIRST_READ_ROWS,
+            waiting_for_room: large_rows::Queue::default(),
             backlogged: BTreeSet::new(),
             skipping: slow_keys::Skipping::default(),
             next_read_at: now,
@@ -299,11 +301,12 @@ impl Poller {
         self.backlogged.retain(|bucket| !buckets.contains(bucket));
         self.backlogged.extend(result.iter().filter(|rows| rows.has_more).map(|rows| rows.bucket));
         self.resize_reads(&result);
+        self.waiting_for_room.extend(&result);
         self.skipping.read_ended(requested_at, now);
         let mut empty = buckets;
         for mut found in result {
             let must_wait = self.leave_out_slow_keys(&mut found);
-            let Rows { bucket, claim, rows, bytes, has_more } = found;
+            let Rows { bucket, claim, rows, bytes, has_more, .. } = found;
             let is_used = must_wait || has_more || !rows.is_empty();
             if !is_used {
                 continue;
@@ -532,6 +535,7 @@ impl Poller {
             false => (0..BUCKETS).map(|bucket| (bucket, 0)).collect(),
         };
         buckets.retain(|(bucket, _)| !self.busy.contains_key(bucket) && !self.has_unwritten(*bucket));
+        let room = self.waiting_for_room.share(self.bytes_for_large_rows(), &mut buckets);
         if buckets.is_empty() {
             return None;
         }
@@ -546,7 +550,17 @@ impl Poller {
         self.next_read_at = now.after(Duration::from_hours(24));
         let limit = self.bucket_limit().within(Window { records: self.read_rows, bytes: usize::MAX });
         let skipped_keys = self.skipping.keys_for(&buckets, &self.publisher.batches, now);
-        Some(Request::Read(Read { buckets, tokens, limit, skipped_keys }))
+        Some(Request::Read(Read { buckets, tokens, limit, room, skipped_keys }))
+    }
+
+    /// Returns what is left of the limit on bytes. Small rows may fill it, so one large row always has room.
+    fn bytes_for_large_rows(&self) -> usize {
+        let limit = self.settings.limits.bytes;
+        let sizes = || self.publisher.batches.iter().map(|batch| batch.bytes);
+        // A batch of small rows ends with the one that crosses its share.
+        let has_large_row = sizes().any(|bytes| bytes / 2 > bucket_share(limit));
+        let left = limit.saturating_sub(sizes().sum());
+        if has_large_row { left } else { left.max(1) }
     }
 
     fn bucket_limit(&self) -> Window {
@@ -564,7 +578,8 @@ impl Poller {
     /// Asks for as many rows next time as fit the byte limit, because the server sends the excess rows in vain.
     fn resize_reads(&mut self, result: &[Rows]) {
         let limit = self.bucket_limit();
-        let row_bytes = |rows: &Rows| rows.bytes.checked_div(rows.rows.len()).unwrap_or(0).max(1);
+        let row_bytes =
+            |rows: &Rows| rows.bytes.checked_div(rows.rows.len()).or(rows.waiting_bytes).unwrap_or(0).max(1);
         let fitting =
             result.iter().filter(|rows| rows.has_more).map(|rows| limit.bytes.div_ceil(row_bytes(rows))).min();
         if let Some(fitting) = fitting {

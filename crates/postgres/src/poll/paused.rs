@@ -44,6 +44,9 @@ impl PolledTable {
     }
 
     /// Makes some rows of the resumed topics ready, takes back their attempt, and returns their number.
+    ///
+    /// It takes any of them, because finding the oldest would read all each time. An earlier row that still waits
+    /// blocks the released rows of its key.
     pub async fn release_resumed(&self, session: &Session, paused: &Paused) -> Result<u64, Error> {
         let Sql { table, may_block, columns, .. } = &self.sql;
         let Columns { id, attempt_count, next_attempt_at, last_error, .. } = columns;
@@ -57,8 +60,7 @@ impl PolledTable {
             "WITH released AS (
                  UPDATE {table} SET {next_attempt_at} = NULL, {attempt_count} = greatest({attempt_count} - 1, 0)
                  WHERE ({is_resumed}) IS TRUE AND {id} = ANY (ARRAY(
-                     SELECT {id} FROM {table} WHERE {is_resumed} ORDER BY {id} + 0
-                     LIMIT {RELEASED_ROWS} FOR UPDATE SKIP LOCKED))
+                     SELECT {id} FROM {table} WHERE {is_resumed} LIMIT {RELEASED_ROWS} FOR UPDATE SKIP LOCKED))
                  RETURNING 1)
              SELECT count(*) AS released FROM released"
         );

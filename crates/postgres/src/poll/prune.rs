@@ -7,6 +7,7 @@ use walpost_core::time::Timestamp;
 
 use super::PolledTable;
 use super::sql::{Sql, array, opaque};
+use super::time::TimeColumn;
 use crate::client::error::Error;
 use crate::client::long_reads;
 use crate::client::sql::{FINISH_WITHOUT_CLIENT, Results, Session, field};
@@ -22,6 +23,10 @@ pub struct Pruning<'a> {
     session: &'a Session,
     sql: &'a Sql,
     is_prunable: String,
+    /// The time column of a partitioned table, which is usually its partition key.
+    time: Option<&'a TimeColumn>,
+    /// The condition on that column that the current batch meets. Without it, a delete is planned for each partition.
+    in_batch: String,
     /// The IDs and versions of the current batch.
     ids: Vec<i64>,
     versions: Vec<i64>,
@@ -50,6 +55,8 @@ impl PolledTable {
             session,
             sql: &self.sql,
             is_prunable: conditions.join(" AND "),
+            time: self.time.as_ref().filter(|_| self.sql.is_partitioned),
+            in_batch: String::new(),
             ids: Vec::new(),
             versions: Vec::new(),
             fitting_rows: u64::MAX,
@@ -89,8 +96,10 @@ impl Pruning<'_> {
         let Some((lowest, highest)) = self.bounds else { return Ok(None) };
         let after = self.ids.last().map(|last| format!(" AND {id} > {last}")).unwrap_or_default();
         let json = if as_json { "row_to_json(walpost_row.*)::text" } else { "''::text" };
+        let time = self.time.map_or_else(|| "NULL::text".to_owned(), TimeColumn::text);
         let select = format!(
-            "SELECT {json} AS walpost_json, {id}::int8 AS walpost_row_id, {version} AS walpost_version
+            "SELECT {json} AS walpost_json, {id}::int8 AS walpost_row_id, {version} AS walpost_version,
+                    {time} AS walpost_time
              FROM {table} AS walpost_row WHERE {}{after} AND {id} BETWEEN {lowest} AND {highest}
              ORDER BY {id} LIMIT {}",
             self.is_prunable,
@@ -131,6 +140,13 @@ impl Pruning<'_> {
                 rows.push(row);
             }
         }
+        let times: Option<Vec<&str>> =
+            rows.iter().map(|row| field::<Option<&str>>(row, "walpost_time")).collect::<Result<_, _>>()?;
+        let times = times.filter(|times| times.iter().all(|time| sorts_as_text(time))).unwrap_or_default();
+        self.in_batch = match (self.time, times.iter().min(), times.iter().max()) {
+            (Some(time), Some(first), Some(last)) => format!(" AND {}", time.is_between(first, last)),
+            _ => String::new(),
+        };
         let kept = rows.len() as u64;
         self.fitting_rows = if bytes < BATCH_BYTES { self.fitting_rows.saturating_mul(2) } else { kept };
         Ok(Results::buffered(rows))
@@ -152,6 +168,7 @@ impl Pruning<'_> {
     pub async fn commit_and_count(&self) -> Result<u64, Error> {
         let Sql { table, columns, version, prepare_triggers, .. } = self.sql;
         let id = &columns.id;
+        let in_batch = &self.in_batch;
         let ids = opaque(&array(self.ids.iter().copied()));
         let versions = opaque(&array(self.versions.iter().copied()));
         // The lock has a statement of its own, so that the server never holds two plans for all partitions. A setting
@@ -159,7 +176,7 @@ impl Pruning<'_> {
         let lock = format!(
             "SELECT FROM (
                  SELECT set_config('walpost.locked_ids', ARRAY(
-                     SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED)::text, true) AS ids
+                     SELECT {id} FROM {table} WHERE {id} = ANY ({ids}){in_batch} FOR UPDATE SKIP LOCKED)::text, true) AS ids
              ) AS locked WHERE ids IS NULL"
         );
         let locked_ids = opaque("current_setting('walpost.locked_ids')::int8[]");
@@ -167,11 +184,27 @@ impl Pruning<'_> {
         // With `IN`, the server would build a hash table for each partition.
         let places = format!("width_bucket({id}::int8 - 1, {ids}) + 1 : width_bucket({id}::int8, {ids})");
         let delete = self.recorder.around(&format!(
-            "DELETE FROM {table} WHERE {version} = ANY (({versions})[{places}]) AND {id} = ANY ({locked_ids})"
+            "DELETE FROM {table} WHERE {version} = ANY (({versions})[{places}]) AND {id} = ANY ({locked_ids}){in_batch}"
         ));
         let statements = format!(
             "{FINISH_WITHOUT_CLIENT}; SET LOCAL lock_timeout = '1s'; {lock}; {prepare_triggers}; {delete}; COMMIT"
         );
         self.session.text_row(&statements).await?.number(0)
+    }
+}
+
+/// Returns whether a time has a year from 1 to 9999. The texts of other times have another order than the times.
+fn sorts_as_text(time: &str) -> bool {
+    time.find('-') == Some(4) && !time.ends_with("BC")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_usual_times_bound_a_batch() {
+        let times = ["2027-01-08 10:00:00.5+00", "12027-01-01 00:00:00", "0001-12-31 23:00:00+00 BC", "-infinity"];
+        assert_eq!(times.map(sorts_as_text), [true, false, false, false]);
     }
 }

@@ -12,7 +12,7 @@ use walpost_core::codes;
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::diagnostics::route_error::RouteError;
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::poll::{Read, Row, Rows};
+use walpost_core::poll::{Read, Room, Row, Rows};
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::problem::Problem;
 use walpost_core::protocol::lsn::Lsn;
@@ -95,6 +95,8 @@ struct Partial {
     timed: usize,
     /// The rows whose schema was pending, with their index in `rows`.
     unrouted: Vec<(usize, TextRow)>,
+    /// The IDs of the rows that the read has claimed, but that exceed its limits.
+    surplus: Vec<i64>,
 }
 
 impl Reader {
@@ -198,6 +200,7 @@ impl Reader {
         let shape = session.planned(true, [], |[]| self.shape_query());
         let statements = format!("{NO_HIDDEN_ROWS}; {NO_SORT}; {lock}; {select}; {shape}");
         let mut partials = Vec::new();
+        let mut room = read.room.clone();
         let mut outcome = Ok(());
         let mut is_unchanged = false;
         let mut needs_lookups = false;
@@ -208,7 +211,7 @@ impl Reader {
                 self.server_time += server_time(&row);
             }
             _ if search == BlockerSearch::OnlyAny && row.is_true(IS_BLOCKED) => needs_lookups = true,
-            _ if outcome.is_ok() => outcome = self.add(row, &mut partials, read, now),
+            _ if outcome.is_ok() => outcome = self.add(row, &mut partials, read, &mut room, now),
             _ => {}
         };
         session.visit(&statements, visit).await.and(outcome)?;
@@ -219,6 +222,7 @@ impl Reader {
         if is_unchanged && !self.unroutable.confirm(session, &self.table.sql).await? {
             return Box::pin(self.read_in_full(session, read, now)).await;
         }
+        self.release_surplus(session, &partials).await?;
         let until = Instant::now() + SCHEMA_WAIT;
         if is_unchanged {
             for partial in &mut partials {
@@ -237,6 +241,17 @@ impl Reader {
             return Ok(None);
         }
         Ok(Some(partials.into_iter().map(|partial| partial.rows).collect()))
+    }
+
+    /// Makes the claimed rows that the read has left out ready again. They would otherwise wait until the claim expires.
+    async fn release_surplus(&self, session: &Session, partials: &[Partial]) -> Result<(), Error> {
+        let ids = Vec::from_iter(partials.iter().flat_map(|partial| &partial.surplus).copied());
+        if let Some(token) = partials.iter().find_map(|partial| partial.rows.claim)
+            && !ids.is_empty()
+        {
+            self.table.sql.change_rows(session, &statements::unclaim(&self.table.sql, token, ids)).await?;
+        }
+        Ok(())
     }
 
     /// Returns why the last read ended a bucket early, if it did: a row's schema is unavailable.
@@ -291,20 +306,35 @@ impl Reader {
     }
 
     /// Adds a result row. They arrive bucket by bucket, in ID order.
-    fn add(&mut self, row: TextRow, partials: &mut Vec<Partial>, read: &Read, now: Timestamp) -> Result<(), Error> {
+    fn add(
+        &mut self,
+        row: TextRow,
+        partials: &mut Vec<Partial>,
+        read: &Read,
+        room: &mut Room,
+        now: Timestamp,
+    ) -> Result<(), Error> {
         let bucket = row.number(BUCKET)?;
         if partials.last().is_none_or(|partial| partial.rows.bucket != bucket) {
-            partials.push(Partial { rows: Rows::new(bucket), timed: 0, unrouted: Vec::new() });
+            partials.push(Partial { rows: Rows::new(bucket), timed: 0, unrouted: Vec::new(), surplus: Vec::new() });
         }
-        let Some(Partial { rows, timed, unrouted }) = partials.last_mut() else { return Ok(()) };
+        let Some(Partial { rows, timed, unrouted, surplus }) = partials.last_mut() else { return Ok(()) };
         if row.is_true(IS_TIMED) {
             *timed += 1;
         }
-        if rows.has_more {
-            return Ok(());
-        }
         let id: i64 = row.number(ID)?;
         let bytes: usize = (FIELDS..row.len()).filter_map(|index| row.text(index)).map(str::len).sum();
+        rows.claim = row.text(CLAIM).map(|_| row.number(CLAIM)).transpose()?;
+        if !rows.has_more && bytes > read.limit.bytes && !room.take(bucket, bytes) {
+            rows.has_more = true;
+            rows.waiting_bytes = Some(bytes);
+        }
+        if rows.has_more {
+            if rows.claim.is_some() {
+                surplus.push(id);
+            }
+            return Ok(());
+        }
         let follows_unroutable = match row.text(WHOLE_KEY) {
             Some(_) => self.unroutable.blocks(row.number(WHOLE_KEY)?, id, row.is_true(IS_UNROUTABLE)),
             None => false,
@@ -319,7 +349,6 @@ impl Reader {
         found.is_scheduled = row.is_true(IS_TIMED) && found.attempts == 0;
         self.describe_failure(&mut found, &row);
         rows.rows.push(found);
-        rows.claim = row.text(CLAIM).map(|_| row.number(CLAIM)).transpose()?;
         rows.bytes += bytes + Record::OVERHEAD;
         rows.has_more = rows.rows.len() >= read.limit.records || rows.bytes >= read.limit.bytes;
         if is_pending {

@@ -46,7 +46,7 @@ const LOCK_ATTEMPTS: u32 = 30;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Sql {
-    is_partitioned: bool,
+    pub(super) is_partitioned: bool,
     /// The table, without its inheritance children.
     pub(super) table: String,
     /// The table's name in the lease tables, as a literal.

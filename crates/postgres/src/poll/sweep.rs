@@ -10,8 +10,11 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, TextRow};
 
-/// The number of parked rows that one sweep releases.
-const RELEASED_ROWS: usize = 5000;
+/// The number of parked rows that one sweep releases, and the most keys from which it takes them.
+const RELEASED_ROWS: u64 = 5000;
+
+/// A sweep visits every blocked key, so it releases more rows if there are more keys. Marks wait for it meanwhile.
+const MAX_RELEASED_ROWS: u64 = 40_000;
 
 /// The result of a [sweep](walpost_core::poll::Request::Sweep).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -52,7 +55,9 @@ impl PolledTable {
         let heads = self.heads(session).await?;
         let mut released = 0;
         if let Some(parked_heads) = &heads.parked {
-            let rows = rejected.run(&self.sql, session, |exclusion| self.release(parked_heads, exclusion)).await?;
+            let limit = heads.count.clamp(RELEASED_ROWS, MAX_RELEASED_ROWS);
+            let rows =
+                rejected.run(&self.sql, session, |exclusion| self.release(parked_heads, limit, exclusion)).await?;
             released = rows.first().map_or(Ok(0), |row| row.parse("released"))?;
         }
         let sweep = Sweep { released, blocked_keys: heads.count, ..Sweep::default() };
@@ -105,7 +110,7 @@ impl PolledTable {
     }
 
     /// If a key has got another blocking row since its head was read, the next read parks the released rows again.
-    fn release(&self, parked_heads: &str, exclusion: &str) -> Update {
+    fn release(&self, parked_heads: &str, limit: u64, exclusion: &str) -> Update {
         let sql @ Sql { table, key, is_parked, columns: Columns { id, next_attempt_at, .. }, .. } = &self.sql;
         let parked =
             sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key AND {is_parked} {exclusion}"));
@@ -114,7 +119,7 @@ impl PolledTable {
                  LATERAL (SELECT {id} AS walpost_row_id {parked} LIMIT {RELEASED_ROWS} FOR UPDATE SKIP LOCKED) AS parked
              WHERE EXISTS (SELECT FROM {table} WHERE {id} = walpost_first AND ({is_parked}) IS TRUE {exclusion}
                            FOR UPDATE SKIP LOCKED)
-             LIMIT {RELEASED_ROWS}"
+             LIMIT {limit}"
         );
         let change = format!("UPDATE {table} SET {next_attempt_at} = NULL");
         let statement = format!(

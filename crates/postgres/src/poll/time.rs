@@ -33,6 +33,16 @@ impl TimeColumn {
         Self { name: quote_identifier(name), zone: zone.map(|zone| quote_literal(zone.name())) }
     }
 
+    /// Returns the column's text.
+    pub(super) fn text(&self) -> String {
+        format!("{}::text", self.name)
+    }
+
+    /// Returns the condition that the column is between two of its texts. The planner can skip partitions by it.
+    pub(super) fn is_between(&self, first: &str, last: &str) -> String {
+        format!("{} BETWEEN {} AND {}", self.name, quote_literal(first), quote_literal(last))
+    }
+
     /// Returns the column as a `timestamptz`. PostgreSQL takes the later of two times that the clocks show alike.
     pub(super) fn instant(&self) -> String {
         match &self.zone {

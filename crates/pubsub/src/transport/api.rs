@@ -13,7 +13,7 @@ use walpost_http::{Client, Limits, Request, StatusCode};
 use walpost_sink::{ErrorKind, SendError};
 
 use super::classify::{self, Refusal};
-use super::encoding::{Encoded, request_body};
+use super::encoding::Encoded;
 use super::options::Options;
 use super::resources::Topic;
 
@@ -52,10 +52,10 @@ impl Api {
     }
 
     /// Succeeds only if Pub/Sub has returned an ID for each message.
-    pub(super) async fn publish(&self, topic: &str, messages: &[Encoded]) -> Result<(), SendError> {
+    pub(super) async fn publish(&self, topic: &str, request: Encoded) -> Result<(), SendError> {
         let path = format!("{}:publish", self.options.resource(topic));
-        match self.call::<Published>(Method::POST, &path, request_body(messages)).await? {
-            Ok(published) if published.message_ids.len() == messages.len() => Ok(()),
+        match self.call::<Published>(Method::POST, &path, request.body).await? {
+            Ok(published) if published.message_ids.len() == request.messages => Ok(()),
             Ok(_) => Err(classify::foreign_answer(&self.options, StatusCode::OK)),
             Err(refusal) => {
                 let error = refusal.to_error(&self.options, topic);
@@ -87,23 +87,18 @@ impl Api {
     pub(super) async fn may_publish(&self, topic: &str) -> Result<Answer<bool>, SendError> {
         let path = format!("{}:testIamPermissions", self.options.resource(topic));
         let body = format!(r#"{{"permissions":["{PUBLISH_PERMISSION}"]}}"#);
-        let answer = self.call::<Permissions>(Method::POST, &path, body).await?;
+        let answer = self.call::<Permissions>(Method::POST, &path, body.into()).await?;
         Ok(answer.map(|granted| granted.permissions.iter().any(|name| name == PUBLISH_PERMISSION)))
     }
 
     /// Reads a resource. `path` must be safe in a URL.
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Answer<T>, SendError> {
-        self.call(Method::GET, path, String::new()).await
+        self.call(Method::GET, path, Bytes::new()).await
     }
 
-    async fn call<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: String,
-    ) -> Result<Answer<T>, SendError> {
+    async fn call<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<Answer<T>, SendError> {
         let options = &*self.options;
-        let request = Request::builder().method(method).uri(format!("/v1/{path}")).body(Bytes::from(body));
+        let request = Request::builder().method(method).uri(format!("/v1/{path}")).body(body);
         let mut request = request.map_err(|error| classify::transport(options, &error.into()))?;
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let access = match &options.login {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use walpost_sink::{KEY_HEADER, Message, SendError, TOMBSTONE_HEADER, percent_encoded};
@@ -21,6 +22,8 @@ const MAX_KEY_BYTES: usize = 1024;
 
 const REQUEST_START: &str = r#"{"messages":["#;
 const REQUEST_END: &str = "]}";
+const DATA_START: &str = r#"{"data":""#;
+const DATA_END: &str = r#"","#;
 
 /// Marks an empty value. Pub/Sub refuses a message that has neither data nor an attribute.
 const ENCODING_ATTRIBUTE: &str = "walpost-encoding";
@@ -29,16 +32,38 @@ const ENCODING_ATTRIBUTE: &str = "walpost-encoding";
 pub(super) const TOPIC_RULE: &str =
     "a Pub/Sub topic has 3 to 255 characters, starts with a letter, and does not start with \"goog\"";
 
-/// A message as JSON.
-pub(super) struct Encoded(String);
+/// The body of a request to publish.
+pub(super) struct Encoded {
+    pub(super) body: Bytes,
+    pub(super) messages: usize,
+}
+
+/// A valid message. Its data is encoded only into its request, because it can have megabytes.
+pub(super) struct Checked<'a> {
+    /// The JSON of the other members, without its opening brace.
+    rest: String,
+    data: &'a [u8],
+}
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct PubsubMessage<'a> {
-    data: String,
+struct OtherMembers<'a> {
     attributes: BTreeMap<&'a str, Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ordering_key: Option<Cow<'a, str>>,
+}
+
+impl Checked<'_> {
+    fn len(&self) -> usize {
+        DATA_START.len() + self.data.len().div_ceil(3) * 4 + DATA_END.len() + self.rest.len()
+    }
+
+    fn write(&self, out: &mut String) {
+        out.push_str(DATA_START);
+        STANDARD.encode_string(self.data, out);
+        out.push_str(DATA_END);
+        out.push_str(&self.rest);
+    }
 }
 
 /// Returns whether Pub/Sub allows this name. Its answer to a bad name would look like that to a bad message.
@@ -50,7 +75,7 @@ pub(super) fn is_topic(name: &str) -> bool {
         && name.bytes().all(is_allowed)
 }
 
-pub(super) fn encode(message: &Message) -> Result<Encoded, SendError> {
+pub(super) fn check(message: &Message) -> Result<Checked<'_>, SendError> {
     let record = &*message.record;
     if !is_topic(&record.topic) {
         return Err(SendError::unfit(&format!("its topic is {:?}, but {TOPIC_RULE}", record.topic)));
@@ -75,40 +100,42 @@ pub(super) fn encode(message: &Message) -> Result<Encoded, SendError> {
             "it has {count} attributes, but Pub/Sub takes at most {MAX_ATTRIBUTES}"
         )));
     }
-    let data = STANDARD.encode(record.value.as_deref().unwrap_or_default());
-    let json = serde_json::to_string(&PubsubMessage { data, attributes, ordering_key });
-    let json = json.map_err(|error| SendError::unfit(&error.to_string()))?;
-    let bytes = REQUEST_START.len() + json.len() + REQUEST_END.len();
+    let json = serde_json::to_string(&OtherMembers { attributes, ordering_key });
+    let rest = json.map_err(|error| SendError::unfit(&error.to_string()))?.split_off(1);
+    let checked = Checked { rest, data: record.value.as_deref().unwrap_or_default() };
+    let bytes = REQUEST_START.len() + checked.len() + REQUEST_END.len();
     if bytes > MAX_REQUEST_BYTES {
         return Err(SendError::unfit(&format!(
             "its request would have {bytes} bytes, but Pub/Sub takes at most {MAX_REQUEST_BYTES}, which is about \
              7.5 MiB of payload"
         )));
     }
-    Ok(Encoded(json))
+    Ok(checked)
 }
 
 /// Encodes `first`, and as many of the next messages as fit into its request.
-pub(super) fn encode_run(first: &Message, later: &[Message]) -> Result<Vec<Encoded>, SendError> {
-    let first = encode(first)?;
-    let mut bytes = REQUEST_START.len() + first.0.len() + REQUEST_END.len();
-    let mut run = vec![first];
+pub(super) fn encode_run(first: &Message, later: &[Message]) -> Result<Encoded, SendError> {
+    let first = check(first)?;
+    let mut bytes = REQUEST_START.len() + first.len() + REQUEST_END.len();
+    let mut others = Vec::new();
     for message in later {
         // A bad message fails when it is the first of its own run.
-        let Ok(encoded) = encode(message) else { break };
-        bytes += ",".len() + encoded.0.len();
-        if bytes > MAX_REQUEST_BYTES {
+        let Ok(checked) = check(message) else { break };
+        if bytes + ",".len() + checked.len() > MAX_REQUEST_BYTES {
             break;
         }
-        run.push(encoded);
+        bytes += ",".len() + checked.len();
+        others.push(checked);
     }
-    Ok(run)
-}
-
-/// Returns the body of a request to publish.
-pub(super) fn request_body(messages: &[Encoded]) -> String {
-    let parts: Vec<&str> = messages.iter().map(|message| message.0.as_str()).collect();
-    [REQUEST_START, &parts.join(","), REQUEST_END].concat()
+    let mut body = String::with_capacity(bytes);
+    body.push_str(REQUEST_START);
+    first.write(&mut body);
+    for checked in &others {
+        body.push(',');
+        checked.write(&mut body);
+    }
+    body.push_str(REQUEST_END);
+    Ok(Encoded { body: body.into(), messages: 1 + others.len() })
 }
 
 fn attribute_value<'a>(name: &str, value: &'a [u8]) -> Result<&'a str, SendError> {
@@ -149,7 +176,6 @@ fn ordering_key<'a>(key: &'a [u8], attributes: &mut BTreeMap<&str, Cow<'_, str>>
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use serde_json::{Value, json};
     use walpost_core::position::{Identity, Timeline};
     use walpost_core::protocol::lsn::Lsn;
@@ -175,7 +201,8 @@ mod tests {
     }
 
     fn json_of(change: impl FnOnce(&mut Record)) -> Value {
-        encode(&message(change)).unwrap().0.parse().unwrap()
+        let body = encode_run(&message(change), &[]).unwrap().body;
+        serde_json::from_slice::<Value>(&body).unwrap()["messages"][0].take()
     }
 
     fn header(name: &str, value: impl Into<Bytes>) -> Header {
@@ -219,7 +246,7 @@ mod tests {
         unfit.push(message(|record| record.headers.extend((0..101).map(|n| header(&format!("h{n}"), "")))));
         unfit.push(message(|record| record.value = Some(vec![0; 7_900_000].into())));
         for message in unfit {
-            assert_eq!(encode(&message).err().unwrap().kind, ErrorKind::Unfit);
+            assert_eq!(check(&message).err().unwrap().kind, ErrorKind::Unfit);
         }
     }
 
@@ -244,8 +271,8 @@ mod tests {
     fn run_ends_before_a_bad_message_or_the_size_limit() {
         let good = message(|_| {});
         let bad = message(|record| record.headers.push(header("goog", "")));
-        assert_eq!(encode_run(&good, &[good.clone(), bad, good.clone()]).unwrap().len(), 2);
+        assert_eq!(encode_run(&good, &[good.clone(), bad, good.clone()]).unwrap().messages, 2);
         let large = message(|record| record.value = Some(vec![0; 3_000_000].into()));
-        assert_eq!(encode_run(&large, &[large.clone(), large.clone()]).unwrap().len(), 2);
+        assert_eq!(encode_run(&large, &[large.clone(), large.clone()]).unwrap().messages, 2);
     }
 }

@@ -1,4 +1,4 @@
-//! Runs Debezium's PostgreSQL connector in a standalone Kafka Connect worker that tests can stop and kill.
+//! Runs Debezium's PostgreSQL connector in a Kafka Connect worker that tests can stop and kill.
 //!
 //! Debezium is the reference in conformance tests and the predecessor in handover tests. One worker runs any number of
 //! connectors, which are created and deleted through its REST API. A connector gets exactly the configuration that the
@@ -50,6 +50,7 @@ struct Layout {
     connector: PathBuf,
     /// Heap, garbage collector and JIT options.
     jvm: &'static [&'static str],
+    is_distributed: bool,
 }
 
 impl Layout {
@@ -62,6 +63,7 @@ impl Layout {
             plugins: dir.join("plugins"),
             connector: dir.join("connector.properties"),
             jvm: &["-Xms128m", "-Xmx1g", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"],
+            is_distributed: false,
         }
     }
 
@@ -153,7 +155,8 @@ fn spawn(layout: &Layout, lifetime: Lifetime) -> Result<Process> {
     command.arg(format!("-Dlog4j2.configurationFile={}", layout.logging.display()));
     // Without this, formatted dates would use the machine's time zone.
     command.args(["-Duser.timezone=UTC", "-Dfile.encoding=UTF-8", "-cp"]).arg(DEBEZIUM.class_path()?);
-    command.arg("org.apache.kafka.connect.cli.ConnectStandalone").arg(&layout.properties);
+    let class = if layout.is_distributed { "ConnectDistributed" } else { "ConnectStandalone" };
+    command.arg(format!("org.apache.kafka.connect.cli.{class}")).arg(&layout.properties);
     command.args(layout.connector.is_file().then_some(&layout.connector));
     daemon::log_into(&mut command, &layout.log, SERVER)?;
     Process::spawn(command, SERVER)

@@ -196,6 +196,8 @@ impl Sweeper {
             if released > 0 {
                 return Ok(Sweep { released, ..Sweep::default() });
             }
+            // The search reads every parked row, so it waits until the sweeps have released those.
+            self.has_paused_rows = false;
         }
         let sweep = shared.table.sweep(sql, &mut self.unreleased).await?;
         if sweep.released == 0 {

@@ -159,6 +159,16 @@ pub(super) fn claim(session: &Session, polled: &PolledTable, read: &Read, exclus
     }
 }
 
+/// Returns the update that ends the claim on some rows.
+pub(super) fn unclaim(sql: &Sql, token: i64, ids: Vec<i64>) -> String {
+    let Sql { table, is_open, columns: Columns { id, next_attempt_at, claim_token, .. }, .. } = sql;
+    let ids = array(ids);
+    format!(
+        "UPDATE {table} SET {next_attempt_at} = NULL
+         WHERE ({is_open} AND {claim_token} = {token}) IS TRUE AND {id} = ANY ({ids})"
+    )
+}
+
 fn claimable(sql: &Sql, [wanted, count]: [String; 2], exclusion: &str) -> String {
     let id = &sql.columns.id;
     let ready = sql.ready_rows_where(exclusion);

@@ -32,11 +32,18 @@ pub struct DebeziumBuilder {
     jvm: Option<&'static [&'static str]>,
     /// The contents of `connector.properties`.
     connector: Option<String>,
+    is_distributed: bool,
 }
 
 impl DebeziumBuilder {
     pub(super) fn new(bootstrap: &str) -> Self {
-        Self { bootstrap: bootstrap.to_owned(), properties: Vec::new(), jvm: None, connector: None }
+        Self {
+            bootstrap: bootstrap.to_owned(),
+            properties: Vec::new(),
+            jvm: None,
+            connector: None,
+            is_distributed: false,
+        }
     }
 
     /// Adds a line to `worker.properties`, such as `("offset.flush.interval.ms", "500")`. The last value wins.
@@ -51,6 +58,17 @@ impl DebeziumBuilder {
     pub fn jvm(mut self, options: &'static [&'static str]) -> Self {
         self.jvm = Some(options);
         self
+    }
+
+    /// Runs the worker in distributed mode, which exactly-once delivery requires. Its topics start with `group`.
+    #[must_use]
+    pub fn distributed(mut self, group: &str) -> Self {
+        self.is_distributed = true;
+        for store in ["config", "offset", "status"] {
+            self = self.property(&format!("{store}.storage.topic"), &format!("{group}-{store}"));
+            self = self.property(&format!("{store}.storage.replication.factor"), "-1");
+        }
+        self.property("offset.storage.partitions", "1").property("group.id", group)
     }
 
     /// Sets a connector that starts whenever the worker does. `options` must include `name`.
@@ -71,7 +89,7 @@ impl DebeziumBuilder {
         install_dependencies(&[Need::Debezium])?;
         let dir = ServerDir::choose(None, "debezium")?;
         let layout = Layout::in_dir(dir.path());
-        let layout = Layout { jvm: self.jvm.unwrap_or(layout.jvm), ..layout };
+        let layout = Layout { jvm: self.jvm.unwrap_or(layout.jvm), is_distributed: self.is_distributed, ..layout };
         if let Some(connector) = &self.connector {
             write_file(&layout.connector, connector)?;
         }
@@ -97,7 +115,10 @@ impl DebeziumBuilder {
         lines.push(format!("bootstrap.servers={}", self.bootstrap));
         lines.push(format!("listeners=http://127.0.0.1:{port}"));
         lines.push(format!("plugin.path={}", layout.plugins.display()));
-        lines.push(format!("offset.storage.file.filename={}", layout.offsets.display()));
+        // A distributed worker would take this for a setting of its topic.
+        if !self.is_distributed {
+            lines.push(format!("offset.storage.file.filename={}", layout.offsets.display()));
+        }
         lines.extend(self.properties.iter().map(|(name, value)| format!("{name}={value}")));
         lines.join("\n") + "\n"
     }
