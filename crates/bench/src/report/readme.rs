@@ -2,9 +2,7 @@
 
 use super::spread::Spread;
 use super::{Contest, DIRECTORY, FIGURES, Metric, Report, number, read};
-use crate::contestant::Contestant::{
-    self, Debezium, DebeziumTuned, ExactlyOnce, Kafka, Poll, Textbook, TextbookParallel,
-};
+use crate::contestant::Contestant::{self, DebeziumTuned, Kafka};
 use crate::workload::{Task, Workload};
 use crate::workspace;
 
@@ -28,10 +26,6 @@ fn median(contest: &Contest, contestant: Contestant, metric: Metric) -> f64 {
     contest.spread(contestant, metric).unwrap().median
 }
 
-fn figure(contest: &Contest, contestant: Contestant, metric: Metric) -> String {
-    rounded(median(contest, contestant, metric))
-}
-
 /// Returns the cells of two contestants. One is bold only if their ranges do not overlap, and both have several rounds.
 fn cells(contest: &Contest, contestants: [Contestant; 2], metric: Metric, unit: &str) -> String {
     let [ours, theirs] = contestants.map(|contestant| contest.spread(contestant, metric).unwrap());
@@ -43,11 +37,6 @@ fn cells(contest: &Contest, contestants: [Contestant; 2], metric: Metric, unit: 
         if is_better && has_ranges { format!("**{text}**") } else { text }
     };
     format!("| {} | {} |", cell(ours, theirs), cell(theirs, ours))
-}
-
-fn polling(report: &Report, workload: Workload) -> &Contest {
-    let contests = &report.polling.as_ref().unwrap().contests;
-    contests.iter().find(|contest| contest.workload == workload).unwrap()
 }
 
 /// Returns the cluster's contests with 60 partitions.
@@ -88,68 +77,24 @@ fn headline_has_the_published_ratio_and_peer() {
 }
 
 #[test]
-fn table_of_one_broker_has_the_published_figures() {
+fn table_has_the_published_figures() {
     let report = published();
-    for (label, workload, peer, metric, unit) in [
-        ("from a backlog", Workload::Singles, DebeziumTuned, Metric::SecondHalfPerSecond, ""),
-        ("for that backlog", Workload::Singles, DebeziumTuned, Metric::PeakMb, " MB"),
-        ("at 500 events/s", Workload::Latency, DebeziumTuned, Metric::P50Ms, " ms"),
-        ("at that load", Workload::Latency, DebeziumTuned, Metric::P99Ms, " ms"),
-        ("beside a bulk load", Workload::BulkLoad, DebeziumTuned, Metric::LongestWaitSeconds, " s"),
-        ("an untuned Debezium", Workload::Kill, Debezium, Metric::FirstNewEventMs, " ms"),
-    ] {
-        let cells = cells(report.contest(workload).unwrap(), [Kafka, peer], metric, unit);
-        assert_readme_says(&format!("{label} {cells}"));
-    }
-}
-
-#[test]
-fn table_of_three_brokers_has_the_published_figures() {
-    let report = published();
-    let backlog = cluster_backlog(&report);
+    let single = |workload| report.contest(workload).unwrap();
     let distant = cluster_under_load(&report, 10, 1);
-    let near = cluster_under_load(&report, 2, 1);
-    let bursts = cluster_under_load(&report, 10, 50);
     let is_wide =
         |contest: &&Contest| matches!(contest.task, Task::Steady(_)) && contest.network.unwrap().partitions == 240;
     let wide = report.cluster.as_ref().unwrap().contests.iter().find(is_wide).unwrap();
     for (label, contest, metric, unit) in [
-        ("from a backlog", backlog, Metric::EventsPerSecond, ""),
-        ("at 400 events/s", distant, Metric::P50Ms, " ms"),
-        ("at that load", distant, Metric::P99Ms, " ms"),
-        ("with 240 partitions", wide, Metric::P99Ms, " ms"),
-        ("latency for bursts", bursts, Metric::P50Ms, " ms"),
-        ("percentile for bursts", bursts, Metric::P99Ms, " ms"),
-        ("at 500 events/s", near, Metric::P50Ms, " ms"),
-        ("at that load", near, Metric::P99Ms, " ms"),
+        ("from a backlog | 1", single(Workload::Singles), Metric::SecondHalfPerSecond, ""),
+        ("for that backlog | 1", single(Workload::Singles), Metric::PeakMb, " MB"),
+        ("at 500 events/s | 1", single(Workload::Latency), Metric::P50Ms, " ms"),
+        ("beside a bulk load | 1", single(Workload::BulkLoad), Metric::LongestWaitSeconds, " s"),
+        ("from a backlog | 3", cluster_backlog(&report), Metric::EventsPerSecond, ""),
+        ("at 400 events/s | 3", distant, Metric::P50Ms, " ms"),
+        ("at that load | 3", distant, Metric::P99Ms, " ms"),
+        ("with 240 partitions | 3", wide, Metric::P99Ms, " ms"),
+        ("percentile for bursts | 3", cluster_under_load(&report, 10, 50), Metric::P99Ms, " ms"),
     ] {
-        let distance = contest.network.unwrap().round_trip_ms;
-        let cells = cells(contest, [Kafka, DebeziumTuned], metric, unit);
-        assert_readme_says(&format!("{label} | {distance} ms {cells}"));
-    }
-    assert_readme_says(&format!("for that backlog | 10 ms | {} MB |", figure(backlog, Kafka, Metric::PeakMb)));
-}
-
-#[test]
-fn table_of_poll_mode_has_the_published_figures() {
-    let report = published();
-    for (label, workload, peer, metric, unit) in [
-        ("from a backlog", Workload::PollDrain, Textbook, Metric::SecondHalfPerSecond, ""),
-        ("keep no order", Workload::PollDrain, TextbookParallel, Metric::SecondHalfPerSecond, ""),
-        ("at 500 events/s", Workload::PollLatency, Textbook, Metric::P50Ms, " ms"),
-        ("at that load", Workload::PollLatency, Textbook, Metric::P99Ms, " ms"),
-    ] {
-        let cells = cells(polling(&report, workload), [Poll, peer], metric, unit);
-        assert_readme_says(&format!("{label} {cells}"));
-    }
-}
-
-#[test]
-fn cost_of_exactly_once_has_the_published_latencies() {
-    let report = published();
-    for contest in [report.contest(Workload::Latency).unwrap(), cluster_under_load(&report, 10, 1)] {
-        let without = figure(contest, Kafka, Metric::P50Ms);
-        let with = figure(contest, ExactlyOnce, Metric::P50Ms);
-        assert_readme_says(&format!("rises from {without} to {with} ms."));
+        assert_readme_says(&format!("{label} {}", cells(contest, [Kafka, DebeziumTuned], metric, unit)));
     }
 }
