@@ -10,6 +10,7 @@ use walpost_core::dlq::{
 };
 use walpost_core::port::DeadLetters;
 use walpost_core::problem::Problem;
+#[cfg(feature = "kafka")]
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::{self, Outbox, Outboxes};
@@ -233,11 +234,10 @@ impl AnyDlq {
     }
 
     /// Checks the settings of the DLQ topic, if the store is one.
-    #[cfg_attr(not(feature = "kafka"), allow(clippy::unused_async, reason = "only Kafka has topics"))]
+    #[cfg(feature = "kafka")]
     pub(crate) async fn findings(&self) -> Vec<Finding> {
         match &self.store {
             Store::Table(_) => Vec::new(),
-            #[cfg(feature = "kafka")]
             Store::Topic(topic) => walpost_kafka::dlq::dlq_topic_findings(topic).await,
         }
     }

@@ -27,7 +27,7 @@ macro_rules! log_finding {
     }};
 }
 
-/// Logs a finding with any further fields, and shows it for a [`Lifetime`].
+/// Logs a finding with any further fields, and shows it for a [`Lifetime`](crate::problem::lasting::Lifetime).
 #[macro_export]
 macro_rules! raise {
     ($finding:expr, $lifetime:expr $(, $($fields:tt)+)?) => {{

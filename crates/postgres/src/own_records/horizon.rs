@@ -1,7 +1,7 @@
 //! Stores in `walpost.horizon` up to which transaction a relay has settled the events.
 //!
 //! The checkpoint is a WAL position, which a table row does not show. The horizon is a transaction ID, which it does.
-//! It counts only on a server that has its [origin](crate::own_records::origin) in its history.
+//! It counts only on a server that has its [origin] in its history.
 
 use walpost_core::position::SystemIdentifier;
 use walpost_core::protocol::lsn::Lsn;
