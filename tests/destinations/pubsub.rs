@@ -222,7 +222,7 @@ fn check_names_each_subscription_that_loses_or_reorders_events() {
     shop.call("check").assert_said(5, &["[destination_route_closed] … no subscription"]);
     shop.rig.start().wait_for_log("[destination_route_closed] … no subscription", LIMIT).unwrap();
     server.create_topic(TOPIC).unwrap();
-    let export = json!({"topic": TOPIC, "bigqueryConfig": {"table": "shop.archive.events"}});
+    let export = json!({"topic": TOPIC, "bigqueryConfig": {"table": "shop.archive.events"}, "expirationPolicy": {}});
     server.state().subscriptions.insert("archive".to_owned(), export);
     assert_is_safe(&shop);
 }
@@ -285,7 +285,10 @@ fn events_wait_while_their_topic_refuses_every_message() {
         assert!(shop.call("check").output.says(cause), "{mode}");
         let relay = shop.rig.start();
         relay.wait_for_log("[destination_route_closed]", LIMIT).unwrap();
+        // A refusal counts against its event if the topic is repaired before the relay has looked it up.
+        relay.stop(LIMIT).unwrap();
         server.state().topics.insert(TOPIC.to_owned(), json!({}));
+        let _relay = shop.rig.start();
         shop.expect(&server, 20);
         shop.call("wait").assert_success();
     }

@@ -321,9 +321,10 @@ fn dump_in_another_database_resumes_under_a_new_role_without_its_history() {
     let owner = shop.postgres.endpoint().url_for("shop_owner", Some(&Role::Owner.password()), "restored");
     run_program(&shop, "pg_restore", &["--no-owner", "--no-acl", "-d", &owner, "shop.dump"]).unwrap();
     use_new_role(&mut shop);
-    let relay = shop.postgres.endpoint().url_for("walpost_new", None, "restored");
+    let relay = shop.postgres.endpoint().url_for("walpost_new", Some(&Role::Relay.password()), "restored");
     let connect = |shop: &mut Ordinary, url: &str| {
-        shop.configure(|config| config.set("source", "url", &toml_string(url))).unwrap();
+        shop.configure(|config| config.set("source", "url", &toml_string(url)).unset("source", "password_file"))
+            .unwrap();
     };
 
     connect(&mut shop, &relay);

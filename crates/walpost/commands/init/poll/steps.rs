@@ -109,6 +109,8 @@ async fn apply_patiently(
                 sleep(PAUSE).await;
                 return Ok(false);
             }
+            // This is the server's own timeout, which stays on through a pooler.
+            Some(LOCK_NOT_AVAILABLE) if batch.is_concurrent() => return Err(explain(batch, error)),
             Some(state @ (LOCK_NOT_AVAILABLE | DEADLOCK_DETECTED | QUERY_CANCELED)) => {
                 wait_for_blockers(sql, batch, deadline).await?;
                 if state == QUERY_CANCELED || batch.is_concurrent() {
