@@ -298,7 +298,7 @@ fn adopting_slot_on_restored_server_loses_nothing() {
     rig.sql("CREATE TABLE other AS SELECT md5(random()::text) FROM generate_series(1, 100000)");
     publish_and_stop(&rig, rig.start_streaming(), 10);
     rig.connect_to_port(backup.endpoint().port());
-    rig.call(&["repair"]).assert_said(30, &["future", wording::REPAIR_LOSSLESS, "--since TIME"]);
+    rig.call(&["repair"]).assert_said(30, &["position_beyond_wal", wording::REPAIR_LOSSLESS, "--since TIME"]);
     rig.call(&["repair", "--adopt-slot", "--yes"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = rig.start();
     let name = rig.database.name();

@@ -95,7 +95,8 @@ fn a_sequence_or_a_repeated_value_is_no_unique_id() {
 fn a_promotion_warns_of_sequences_and_event_numbers() {
     let (mut primary, standby, mut rig, relay) = with_a_standby(None, "reused", |rig| {
         rig.sql(
-            "ALTER TABLE outbox ADD number bigserial; CREATE SCHEMA walpost; CREATE TABLE walpost.sequence AS SELECT 1",
+            "ALTER TABLE outbox ADD number bigserial; CREATE SCHEMA walpost; \
+             CREATE TABLE walpost.sequence (number int PRIMARY KEY); INSERT INTO walpost.sequence VALUES (1)",
         );
     });
     lose_primary(&rig, relay, &mut primary, &standby, false);
