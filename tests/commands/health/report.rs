@@ -41,11 +41,15 @@ fn a_later_stuck_event_does_not_delay_wait() {
     receiver.fail_keys(&[("earlier", Reply::Status(503)), ("later", Reply::Status(503))]);
     shop.write(1, "'earlier'");
     shop.rig.sql("CREATE TABLE other AS SELECT 1");
+    let begun = shop.rig.value("SELECT clock_timestamp()");
     let wait = shop.rig.walpost.begin(&["wait", "--timeout", "2m"]).unwrap();
-    let has_looked = "SELECT count(*) FROM pg_stat_activity
-                      WHERE datname = current_database() AND query LIKE '%wal_status is lost%' AND pid <> pg_backend_pid()
-                        AND state_change - backend_start > '1 s'";
-    eventually("a look", || shop.rig.value(has_looked) != "0");
+    // A look that finds an unsettled event ends by reading the pauses.
+    let has_looked = format!(
+        "SELECT count(*) FROM pg_stat_activity
+         WHERE datname = current_database() AND query LIKE '%walpost.destination%' AND pid <> pg_backend_pid()
+           AND backend_start > '{begun}' AND state_change - backend_start > '1 s'"
+    );
+    eventually("a look", || shop.rig.value(&has_looked) != "0");
     shop.write(1, "'later'");
     std::thread::sleep(std::time::Duration::from_secs(1));
     assert!(wait.is_running());
