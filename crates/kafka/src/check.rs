@@ -41,9 +41,10 @@ const SHORT_RETENTION_MS: u64 = 86_400_000;
 /// The clock skew to allow for: one minute.
 const SKEW_MS: u64 = 60_000;
 
-/// From this many partitions on one broker, a Kafka transaction is slow. The benchmark's `cluster` workload has given the
-/// median latency for each.
+/// From this many partitions on one broker, a Kafka transaction takes a second or more.
 const MANY_PARTITIONS: usize = 20;
+
+/// What each of them adds to the median latency, as the benchmark's `cluster` workload measures it at 10 ms.
 const MILLIS_PER_PARTITION: usize = 50;
 
 /// A topic that the brokers have described.
@@ -320,7 +321,7 @@ fn transaction_latency(topics: &[Existing]) -> Option<Finding> {
         "one broker leads {most} of their partitions, so exactly-once delivery takes about {seconds:.1} s under load if \
          the brokers are 10 ms apart"
     );
-    let hint = "for less, use fewer partitions; see `walpost man --read exactly-once#costs`";
+    let hint = "if that is too slow, use fewer partitions; see `walpost man --read exactly-once#costs`";
     Some(Finding::note(codes::TRANSACTION_LATENCY, "topics", message, hint))
 }
 

@@ -42,7 +42,7 @@ pub struct Placeholder {
 /// A modifier that changes a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Conversion {
-    /// `|lower`: the text, with its ASCII letters in lower case.
+    /// `|lower`: the text in lower case. Only A to Z change.
     Lower,
     /// `|millis`: a time as the whole milliseconds since 1970.
     Millis,

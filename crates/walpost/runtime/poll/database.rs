@@ -168,7 +168,7 @@ impl Shared {
 #[derive(Default)]
 struct Sweeper {
     unreleased: RejectedRows,
-    /// Whether the last count has found rows of a paused topic.
+    /// Whether the last count has found rows of a paused topic, and no search has come back empty since.
     has_paused_rows: bool,
     /// The number of reads of the pauses before each of the last sweeps.
     pause_reads: [u64; 3],
