@@ -64,6 +64,19 @@ fn only_sent_rows_and_those_that_are_not_due_can_be_deleted() {
 }
 
 #[test]
+fn a_session_that_tunes_the_planner_cannot_delete_unsent_rows() {
+    let rig = Polling::ready("unsent_planner");
+    rig.write(1, 1, 1);
+    for settings in [
+        "SET enable_seqscan = off; SET enable_bitmapscan = off",
+        "SET enable_seqscan = off; SET plan_cache_mode = force_generic_plan",
+        "SET enable_bitmapscan = off; SET plan_cache_mode = force_generic_plan",
+    ] {
+        assert_refused(&rig, &format!("{settings}; DELETE FROM outbox"));
+    }
+}
+
+#[test]
 fn the_relay_and_its_commands_still_delete_unsent_rows() {
     let mut rig = Polling::ready("unsent_own");
     rig.set("poll", "after_publish", "'delete'");

@@ -74,10 +74,12 @@ impl Trigger {
                 "CREATE CONSTRAINT TRIGGER {name} AFTER INSERT ON {table}
     DEFERRABLE INITIALLY DEFERRED FOR EACH ROW"
             ),
-            // Every release of walpost turns off both kinds of scan for its own deletes.
+            // Instances of 0.7.0 run beside this trigger in a rolling update, and only their planner settings identify
+            // their deletes. A role that is tuned for index scans has the first two settings, so all three must match.
             Self::Deleted => format!(
-                "CREATE OR REPLACE TRIGGER {name} AFTER DELETE ON {table} FOR EACH ROW
-    WHEN (current_setting('enable_seqscan') = 'on' OR current_setting('enable_bitmapscan') = 'on')"
+                "CREATE OR REPLACE TRIGGER {name} AFTER DELETE ON {table} FOR EACH ROW \
+                 WHEN (current_setting('enable_seqscan') = 'on'
+    OR current_setting('enable_bitmapscan') = 'on' OR current_setting('plan_cache_mode') <> 'force_generic_plan')"
             ),
             Self::Truncated => {
                 format!("CREATE OR REPLACE TRIGGER {name} BEFORE TRUNCATE ON {table} FOR EACH STATEMENT")

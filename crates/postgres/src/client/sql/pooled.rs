@@ -240,7 +240,7 @@ impl Session {
     ///
     /// The planner may use only plain index scans. An outbox swings between no backlog and a large one, so its
     /// statistics often favour a plan that reads the whole table. The trigger `walpost_deleted` recognizes walpost's
-    /// own deletes by these two settings. In an open transaction, they last until its end.
+    /// own deletes by all of the [planner's settings](PLANNER). In an open transaction, they last until its end.
     pub(crate) async fn visit(&self, statements: &str, mut visit: impl FnMut(TextRow)) -> Result<(), Error> {
         let settings = if self.is_stateless() { self.local_settings() } else { "SELECT NULL".to_owned() };
         let has_settings = matches!(*self.plans(), Plans::Direct(_));
