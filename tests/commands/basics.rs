@@ -125,7 +125,12 @@ fn init_creates_and_publishes_outbox_with_quoted_name() {
         let has_layout = has_line("error: ", "[outbox_table_missing]") && has_line("hint: ", "--with-outbox");
         assert!(has_layout, "expected the error and the hint on separate lines:\n{}", refused.log);
     }
-    rig.call(&["init", "--with-outbox"]).assert_said(0, &[table, "Creating the slot"]);
+    let grant = format!("GRANT INSERT ON {table} TO");
+    rig.call(&["init", "--with-outbox"]).assert_said(0, &[table, "Creating the slot", &grant]);
+    rig.sql(&format!("{grant} pg_monitor"));
+    let again = rig.call(&["init", "--with-outbox"]);
+    again.assert_success();
+    assert!(!again.output.contains("GRANT INSERT"), "{}", again.output);
     let relay = rig.start_streaming();
     rig.sql(&format!(
         "INSERT INTO {table} (aggregatetype, aggregateid, type, payload) VALUES ('order', '7', 'Placed', '{{\"a\": 1}}')"

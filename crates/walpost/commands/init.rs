@@ -15,7 +15,7 @@ use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::sessions::on_standby;
 use walpost_postgres::client::sql;
-use walpost_postgres::set_up::access::Access;
+use walpost_postgres::set_up::access::{Access, writers};
 use walpost_postgres::set_up::{Caller, Difference, Plan, script};
 
 use self::summary::Summary;
@@ -61,6 +61,9 @@ pub(crate) async fn init(settings: Settings, extras: Extras, is_dry_run: bool) -
     }
     if let Some(role) = &extras.grant_to {
         report!("The role {role:?} has the relay's privileges");
+    }
+    if extras.with_outbox {
+        name_insert_grants(&settings).await?;
     }
     match progress {
         Progress::Complete => finish(&settings, None).await?,
@@ -216,6 +219,16 @@ fn announce(plan: &Plan) {
     // The command ends with this warning.
     notes.retain(|finding| finding.code != codes::INDEX_NEEDS_MARKER);
     problems::print(&notes, "note", output::report_problem);
+}
+
+/// Prints the privilege that the application may still need, because walpost does not know its role.
+async fn name_insert_grants(settings: &Settings) -> Result<(), CommandError> {
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    let tables: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
+    for grant in writers::missing_grants(&sql, &tables).await? {
+        output::report(grant);
+    }
+    Ok(())
 }
 
 /// Says who can read the relay's tables, runs the checks, and names the next step.

@@ -5,6 +5,7 @@ pub mod grantee;
 pub mod open_functions;
 pub mod owning_relay;
 pub mod web_roles;
+pub mod writers;
 
 use std::fmt;
 
