@@ -114,8 +114,6 @@ configs:
     content: |
       [source]
       url = "postgres://postgres@postgres:5432/app"
-      slot = "walpost"
-      publication = "walpost"
 
       [[outbox]]
       table = "public.outbox"

@@ -223,6 +223,40 @@ fn documented_configurations_are_valid() {
     assert!(whole >= 2, "the README and the manual each show a whole configuration");
 }
 
+/// Returns the fixed default of a key, as the reference spells it.
+fn default_of<'a>(reference: &'a str, key: &str) -> Option<&'a str> {
+    let (_, entry) = reference.split_once(&format!("### `{key}`\n\n"))?;
+    let (_, default) = entry.lines().next()?.split_once("default: `")?;
+    default.split('`').next()
+}
+
+#[test]
+fn no_sample_sets_a_key_to_its_default() {
+    let reference = reference::render();
+    assert_eq!(default_of(&reference, "source.mode"), Some("\"wal\""));
+    let mut samples = documents();
+    for path in [
+        "docker-compose.yml",
+        "deploy/systemd/walpost.toml",
+        "examples/walpost.toml",
+        "examples/walpost.test.toml",
+        "examples/shop/walpost.toml",
+    ] {
+        samples.push((path.into(), read(path)));
+    }
+    for (path, text) in &samples {
+        let mut section = "";
+        for line in text.lines().map(str::trim) {
+            if line.starts_with('[') && line.ends_with(']') {
+                section = line.trim_matches(['[', ']']);
+            } else if let Some((key, rest)) = line.split_once(" = ") {
+                let value = rest.split(" #").next().map(str::trim);
+                assert_ne!(default_of(&reference, &format!("{section}.{key}")), value, "{}: {line}", path.display());
+            }
+        }
+    }
+}
+
 /// Returns the arguments of each invocation of `program` in the docs.
 fn invocations(program: &str) -> BTreeSet<(PathBuf, String)> {
     let mut found = BTreeSet::new();

@@ -140,7 +140,7 @@ pub(super) fn starter(request: &Request<'_>, chosen: Option<NewLayout>) -> Draft
     if chosen.is_some() {
         draft.key("layout", name);
     }
-    draft.key("topic", "outbox.event.{route}");
+    draft.comment("An event of the aggregate type order goes to the topic outbox.event.order, unless you set topic.");
     if layout == NewLayout::Debezium {
         draft.key("type_header", "eventType");
     }
