@@ -77,6 +77,19 @@ fn a_session_that_tunes_the_planner_cannot_delete_unsent_rows() {
 }
 
 #[test]
+fn a_trigger_that_the_relay_fires_cannot_delete_unsent_rows() {
+    let rig = Polling::ready("unsent_nested");
+    rig.write(1, 3, 3);
+    rig.sql(
+        "CREATE FUNCTION tidy() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN DELETE FROM public.outbox; RETURN NULL; END $$;
+         CREATE TRIGGER tidy AFTER UPDATE OF status ON outbox FOR EACH STATEMENT EXECUTE FUNCTION tidy()",
+    );
+    let relays_settings =
+        "SET enable_seqscan = off; SET enable_bitmapscan = off; SET plan_cache_mode = force_generic_plan";
+    assert_refused(&rig, &format!("{relays_settings}; UPDATE outbox SET status = 'sent' WHERE id = 1"));
+}
+
+#[test]
 fn the_relay_and_its_commands_still_delete_unsent_rows() {
     let mut rig = Polling::ready("unsent_own");
     rig.set("poll", "after_publish", "'delete'");

@@ -71,15 +71,15 @@ impl Trigger {
         let table = quote_table(table);
         let trigger = match self {
             Self::Order => format!(
-                "CREATE CONSTRAINT TRIGGER {name} AFTER INSERT ON {table}
-    DEFERRABLE INITIALLY DEFERRED FOR EACH ROW"
+                "CREATE CONSTRAINT TRIGGER {name} AFTER INSERT ON {table} DEFERRABLE INITIALLY DEFERRED FOR EACH ROW"
             ),
             // Instances of 0.7.0 run beside this trigger in a rolling update, and only their planner settings identify
             // their deletes. A role that is tuned for index scans has the first two settings, so all three must match.
+            // The application's triggers and cascades inherit them from the relay's statements.
             Self::Deleted => format!(
-                "CREATE OR REPLACE TRIGGER {name} AFTER DELETE ON {table} FOR EACH ROW \
-                 WHEN (current_setting('enable_seqscan') = 'on'
-    OR current_setting('enable_bitmapscan') = 'on' OR current_setting('plan_cache_mode') <> 'force_generic_plan')"
+                "CREATE OR REPLACE TRIGGER {name} AFTER DELETE ON {table} FOR EACH ROW
+    WHEN (current_setting('enable_seqscan') = 'on' OR current_setting('enable_bitmapscan') = 'on'
+        OR current_setting('plan_cache_mode') <> 'force_generic_plan' OR pg_trigger_depth() > 0)"
             ),
             Self::Truncated => {
                 format!("CREATE OR REPLACE TRIGGER {name} BEFORE TRUNCATE ON {table} FOR EACH STATEMENT")
@@ -320,8 +320,10 @@ END",
         let is_due = self.sql.is_due("clock_timestamp()");
         let what = format!("cannot delete a row of {} that walpost has not published", self.table);
         let message = Problem::new(codes::POLL_DELETE_REFUSED, what).to_stored();
+        // Behind a pooler, a plain `SET` would stay on the connection for other clients.
         let hint = format!(
-            "Delete only the rows WHERE {is_sent}. To give up unpublished events, first run: SET {DELETE_UNSENT} = on"
+            "Delete only the rows WHERE {is_sent}. To give up unpublished events, begin a transaction with: SET LOCAL \
+             {DELETE_UNSENT} = on"
         );
         format!(
             "

@@ -180,8 +180,9 @@ impl Triggers {
         let mut findings = Vec::from_iter(self.undecided());
         let mut problems = Vec::new();
         let missing = self.with_need(&Need::Install);
-        if let Some(first) = missing.first() {
-            let problem = format!("the table lacks {} for its settings, so {}", named(&missing), harm(*first));
+        if !missing.is_empty() {
+            let harms = Vec::from_iter(missing.iter().map(|trigger| harm(*trigger))).join(", and ");
+            let problem = format!("the table lacks {} for its settings, so {harms}", named(&missing));
             problems.push((problem, self.run_init()));
         }
         for (trigger, need) in &self.needs {
