@@ -125,9 +125,8 @@ fn init_creates_and_publishes_outbox_with_quoted_name() {
         let has_layout = has_line("error: ", "[outbox_table_missing]") && has_line("hint: ", "--with-outbox");
         assert!(has_layout, "expected the error and the hint on separate lines:\n{}", refused.log);
     }
-    let grant = format!("GRANT INSERT ON {table} TO");
-    rig.call(&["init", "--with-outbox"]).assert_said(0, &[table, "Creating the slot", &grant]);
-    rig.sql(&format!("{grant} pg_monitor"));
+    let grants = format!(r#"GRANT INSERT ON {table} TO its_role; GRANT USAGE ON SCHEMA "Order Desk" TO its_role"#);
+    rig.call(&["init", "--with-outbox"]).assert_said(0, &[table, "Creating the slot", &grants]);
     let again = rig.call(&["init", "--with-outbox"]);
     again.assert_success();
     assert!(!again.output.contains("GRANT INSERT"), "{}", again.output);

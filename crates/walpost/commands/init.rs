@@ -48,6 +48,8 @@ pub(crate) async fn init(settings: Settings, extras: Extras, is_dry_run: bool) -
     refuse_errors(on_standby(&sql).await?.as_slice())?;
     // Even reading a view can run code, so this precedes the inspection.
     refuse_foreign_code(&sql, &settings).await?;
+    let tables: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
+    let new_outboxes = writers::missing_outboxes(&sql, &tables).await?;
     drop(sql);
     let run = if is_dry_run { Run::Dry } else { repair::tables_and_grants(&settings, &extras).await? };
     let mut progress = Progress::Complete;
@@ -62,8 +64,8 @@ pub(crate) async fn init(settings: Settings, extras: Extras, is_dry_run: bool) -
     if let Some(role) = &extras.grant_to {
         report!("The role {role:?} has the relay's privileges");
     }
-    if extras.with_outbox {
-        name_insert_grants(&settings).await?;
+    if !new_outboxes.is_empty() {
+        name_writers_grants(&settings, &new_outboxes).await?;
     }
     match progress {
         Progress::Complete => finish(&settings, None).await?,
@@ -221,11 +223,10 @@ fn announce(plan: &Plan) {
     problems::print(&notes, "note", output::report_problem);
 }
 
-/// Prints the privilege that the application may still need, because walpost does not know its role.
-async fn name_insert_grants(settings: &Settings) -> Result<(), CommandError> {
+/// Prints the privileges that the application may need, because walpost does not know its role.
+async fn name_writers_grants(settings: &Settings, new_outboxes: &[TableName]) -> Result<(), CommandError> {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    let tables: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
-    for grant in writers::missing_grants(&sql, &tables).await? {
+    for grant in writers::grants(&sql, new_outboxes).await? {
         output::report(grant);
     }
     Ok(())
