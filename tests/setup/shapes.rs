@@ -160,6 +160,20 @@ fn renamed_topic_is_created_with_the_settings_of_its_group() {
 }
 
 #[test]
+fn check_and_status_name_a_replication_factor_that_the_brokers_refuse() {
+    let (mut rig, _) = events_rig("too_few_brokers");
+    rig.configure(|config| {
+        let config = config.set("sink.topic_creation", "default.replication.factor", "3");
+        config.outbox_key("regex_router", r#"{ regex = "(.*)", replacement = "$1-v2" }"#)
+    });
+    rig.init();
+    rig.call(&["check"]).assert_said(0, &["warning: [topic_create_failed] … 3 brokers"]);
+    let _relay = rig.start_streaming();
+    insert(&rig, "1", 1, "0");
+    eventually("the hint of status", || rig.call(&["status"]).output.contains("topic_create_failed"));
+}
+
+#[test]
 #[ignore = "slow: starts three brokers"]
 fn created_topic_with_three_replicas_needs_two_in_sync() {
     let broker = || Kafka::builder().property("default.replication.factor", "3");

@@ -35,6 +35,9 @@ const LIMIT: Duration = Duration::from_secs(15);
 /// How long to retry when every broker refuses connections.
 const LIMIT_WHEN_DOWN: Duration = Duration::from_secs(3);
 
+/// A metadata response lists the brokers whether or not this topic exists.
+const ANY_TOPIC: &str = "walpost-check";
+
 /// One day. An ordinary outage may exceed a shorter retention or timestamp limit.
 const SHORT_RETENTION_MS: u64 = 86_400_000;
 
@@ -172,6 +175,7 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
             Err(finding) => findings.push(finding),
         }
     }
+    findings.extend(too_few_brokers(&client, settings));
     findings.extend(idempotence::finding(&client));
     findings.extend(transaction_latency(&existing));
     (findings, existing)
@@ -179,8 +183,7 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
 
 /// Tries the brokers' own addresses. A client uses the bootstrap address only to learn those.
 fn unreachable_broker(client: &Client, settings: &Settings) -> Option<String> {
-    // The response lists the brokers whether or not this topic exists.
-    let Ok(metadata) = client.client().fetch_metadata(Some("walpost-check"), LIMIT_WHEN_DOWN) else {
+    let Ok(metadata) = client.client().fetch_metadata(Some(ANY_TOPIC), LIMIT_WHEN_DOWN) else {
         return client.context().last_error();
     };
     let mut brokers = metadata.brokers().iter().map(|broker| format!("{}:{}", broker.host(), broker.port()));
@@ -189,6 +192,20 @@ fn unreachable_broker(client: &Client, settings: &Settings) -> Option<String> {
         settings.servers() != broker
             && !addresses.any(|address| TcpStream::connect_timeout(&address, LIMIT_WHEN_DOWN).is_ok())
     })
+}
+
+/// Warns if the brokers would refuse to create a topic. It is no error, because the metadata leaves out a broker that
+/// is down, and such a broker can still get replicas.
+fn too_few_brokers(client: &Client, settings: &Settings) -> Option<Finding> {
+    let replicas = settings.topic_creation()?.most_replicas()?;
+    let brokers = client.client().fetch_metadata(Some(ANY_TOPIC), LIMIT_WHEN_DOWN).ok()?.brokers().len();
+    if replicas <= brokers {
+        return None;
+    }
+    let message =
+        format!("a new topic needs {replicas} brokers for its replicas, but the cluster shows only {brokers}");
+    let remedy = "start the other brokers, or lower the replication factor in [sink.topic_creation]";
+    Some(Finding::warning(codes::TOPIC_CREATE_FAILED, "brokers", message, remedy))
 }
 
 /// Returns the cluster id, or `None` as soon as it is clear that no broker will answer.

@@ -176,7 +176,9 @@ impl Settings {
         Ok(Self { topic_creation: Some(Arc::new(rules)), ..self })
     }
 
-    pub(crate) fn topic_creation(&self) -> Option<&TopicCreation> {
+    /// Returns the rules by which walpost creates missing topics.
+    #[must_use]
+    pub fn topic_creation(&self) -> Option<&TopicCreation> {
         self.topic_creation.as_deref()
     }
 

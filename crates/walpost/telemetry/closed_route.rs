@@ -33,6 +33,12 @@ pub(crate) fn with_command(settings: &Settings, stored: Problem) -> Problem {
     if let (Some(kafka), Some(topic)) = (settings.kafka(), stored.topic.clone()) {
         let servers = kafka.servers_argument();
         let cause = stored.codes().last();
+        if cause == Some(codes::TOPIC_MISSING) && kafka.topic_creation().is_some() {
+            return stored.hint(
+                "the relay has not been able to create it, and logs the reason as topic_create_failed. Correct \
+                 [sink.topic_creation] or the Create ACL, or create the topic yourself",
+            );
+        }
         if cause == Some(codes::TOPIC_MISSING) {
             return stored
                 .hint(Hint::new("to create the topic, run: ").shell(walpost_kafka::create_command(&servers, &topic)));

@@ -115,7 +115,7 @@ section! {
     TOPIC_TOO_LARGE = "topic_too_large" (Lasting):
         "The topic holds more data than walpost would write to it. Check the topic's name.";
     TOPIC_CREATE_DENIED = "topic_create_denied": "The principal may not create the topic.";
-    TOPIC_CREATE_FAILED = "topic_create_failed" (Passing): "The brokers refused to create the topic.";
+    TOPIC_CREATE_FAILED = "topic_create_failed" (Passing): "The brokers refuse to create a topic.";
     TOPIC_PARTITIONS_CHANGED = "topic_partitions_changed" (Lasting):
         "Another number of partitions would move keys, so it needs a \
          [confirmation](kafka.md#changing-a-topics-partitions).";

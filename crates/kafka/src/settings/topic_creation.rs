@@ -48,6 +48,11 @@ impl TopicCreation {
         if parser.errors.is_empty() { Ok(Self { groups, reserved }) } else { Err(parser.errors) }
     }
 
+    /// Returns the highest replication factor that a group names.
+    pub(crate) fn most_replicas(&self) -> Option<usize> {
+        self.groups.iter().filter_map(|group| usize::try_from(group.replication_factor).ok()).max()
+    }
+
     pub(crate) fn group_of(&self, topic: &str) -> Option<&Group> {
         let matches = |regex: &Option<String>| {
             let regex = regex.as_deref().and_then(|regex| Regex::new(regex).ok());
