@@ -1,6 +1,5 @@
 //! Checks what the relay stores beside its position, and compares the configuration with it.
 
-use crate::operations::reconfiguring::publisher;
 use crate::operations::relays;
 use walpost_core::problem::finding::Finding;
 use walpost_core::severity::Severity;
@@ -67,7 +66,6 @@ async fn is_set_up(context: &Context) -> Result<bool, PostgresError> {
 /// Names the relays that already publish an outbox of a new one.
 pub(super) async fn other_relays(context: &Context) -> Checked {
     let tables = Vec::from_iter(context.configured.outboxes().iter().map(|outbox| outbox.table.clone()));
-    let own = publisher::source(&context.configured);
-    let note = relays::publishers_of(context.sql().await?, &tables, Some(&own)).await?;
+    let note = relays::publishers_of(context.sql().await?, &tables, Some(&context.configured)).await?;
     Ok(Vec::from_iter(note.map(|note| Finding::of(Severity::Note, "", note))))
 }

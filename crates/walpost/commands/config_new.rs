@@ -184,7 +184,9 @@ fn print_starter(options: &NewConfig, request: &Request<'_>, role: &inspect::Rol
     let mut draft = file::starter(request, options.layout);
     file::sink(&mut draft, &options.sink, true);
     output::bytes(draft.text().as_bytes());
-    complain!("note: no outbox was found, so the file describes a new one; if you have one, name it with --table");
+    if options.layout.is_none() {
+        complain!("note: no outbox was found, so the file describes a new one; if you have one, name it with --table");
+    }
     if options.layout.is_none() && request.is_polling {
         complain!("note: for the same table and records as in WAL mode, add --layout debezium");
     }
@@ -234,7 +236,9 @@ async fn needs_polling(sql: &sql::Session, in_wal_mode: &ConnectionSettings) -> 
         return Ok(false);
     }
     let note = Problem::new(codes::POLL_MODE_CHOSEN, format!("the file uses poll mode, because wal_level is {level}"));
-    output::note(note.hint("for WAL mode, set wal_level = logical, restart PostgreSQL and run this command again"));
+    let hint = "for WAL mode, set wal_level = logical, restart PostgreSQL, and run this command again before `walpost \
+                init`. To switch later, see `walpost man --read polling#switching-modes`";
+    output::note(note.hint(hint));
     Ok(true)
 }
 

@@ -208,15 +208,19 @@ pub(crate) async fn require_set_up(sql: &sql::Session, settings: &Settings) -> R
     }
 }
 
-/// Returns a note about the relays that already publish one of these tables, apart from that of `own_source`.
+/// Returns a note about the relays that already publish one of these tables, apart from `own`. A relay with its name
+/// is the same one in the other mode.
 pub(crate) async fn publishers_of(
     sql: &sql::Session,
     tables: &[TableName],
-    own_source: Option<&str>,
+    own: Option<&Settings>,
 ) -> Result<Option<Problem>, PostgresError> {
     let mut relays = all(sql).await?;
-    if relays.iter().any(|relay| Some(relay.source.as_str()) == own_source) {
-        return Ok(None);
+    if let Some(own) = own {
+        if relays.iter().any(|relay| relay.source == source(own)) {
+            return Ok(None);
+        }
+        relays.retain(|relay| relay.name != own.name());
     }
     let publishes = |relay: &Relay| {
         let settings =

@@ -202,7 +202,9 @@ impl Diagnosis {
             StartState::SlotBusy { in_creation: true, .. } => {
                 Some(problem().hint("wait until the slot has been created"))
             }
-            StartState::SlotBusy { .. } => Some(problem().hint("stop it first")),
+            StartState::SlotBusy { .. } => {
+                Some(problem().hint("first stop all instances of the relay, or any other reader"))
+            }
             StartState::InRecovery => Some(problem().without_hint()),
             StartState::WrongDatabase { .. } => Some(problem().hint("a copy of a database needs its own source.slot")),
             StartState::SlotPhysical { .. } | StartState::SlotTemporary { .. } | StartState::WrongPlugin { .. } => {
@@ -213,7 +215,10 @@ impl Diagnosis {
             _ => {
                 let slot = self.slot.as_ref()?;
                 let what = format!("the slot \"{}\" is in use by server process {}", slot.name, slot.active_pid?);
-                Some(Problem::new(codes::SLOT_BUSY, what).hint("stop it first"))
+                Some(
+                    Problem::new(codes::SLOT_BUSY, what)
+                        .hint("first stop all instances of the relay, or any other reader"),
+                )
             }
         }
     }
