@@ -25,7 +25,7 @@ const OTHER: &str = "pg_advisory_lock_shared pg_advisory_unlock pg_advisory_unlo
     pg_stat_get_dead_tuples pg_stat_get_tuples_updated pg_stat_get_xact_tuples_deleted \
     pg_stat_get_xact_tuples_updated pg_terminate_backend pg_try_advisory_lock pg_xact_commit_timestamp pg_xact_status \
     pg_advisory_xact_lock_shared pg_stat_get_live_tuples pg_stat_get_tuples_deleted pg_total_relation_size \
-    pg_describe_object pg_get_functiondef pg_identify_object pg_sleep_for pg_typeof";
+    pg_describe_object pg_get_functiondef pg_identify_object pg_sleep_for pg_trigger_depth pg_typeof";
 const WAL_OTHER: &str = "pg_advisory_xact_lock pg_control_checkpoint pg_copy_logical_replication_slot \
                          pg_create_logical_replication_slot pg_drop_replication_slot \
                          pg_logical_slot_get_binary_changes pg_logical_slot_peek_binary_changes pg_relation_filenode \
