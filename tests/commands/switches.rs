@@ -55,7 +55,7 @@ fn first_stream_is_refused_while_polled_rows_are_unsent() {
     rig.init();
     rig.sql("INSERT INTO events (aggregateid) VALUES ('streamed')");
     rig.run_until_now().assert_said(4, &["[mode_change_unconfirmed] … (2)"]);
-    rig.sql("DELETE FROM events WHERE aggregateid <> 'streamed'");
+    rig.sql("SET walpost.delete_unsent = on; DELETE FROM events WHERE aggregateid <> 'streamed'");
     rig.catch_up();
 }
 

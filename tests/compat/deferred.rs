@@ -71,7 +71,9 @@ fn record() -> Fixture {
     write(&rig, "returns", 1);
     let first_file = rig.config.clone();
     rig.configure(|config| config.outbox("public.shipping", &[]).outbox("public.returns", &[]));
-    rig.init();
+    // `init` would ask about that row, whereas a migration leaves a gap.
+    let migration = rig.call(&["config", "sql"]).output;
+    rig.sql(&format!("BEGIN; {migration} COMMIT"));
     rig.configure(|_| first_file);
     for payload in [1, 2] {
         write(&rig, "outbox", payload);

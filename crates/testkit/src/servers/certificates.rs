@@ -40,6 +40,8 @@ impl Certificates {
             Self { authority: dir.join("ca.crt"), certificate: dir.join("server.crt"), key: dir.join("server.key") };
         openssl(|command| {
             command.args(["req", "-x509", "-subj", "/CN=walpost test authority", "-days", "1"]);
+            // Strict verification, which is Python's default, refuses a CA without this extension.
+            command.args(["-addext", "keyUsage=critical,keyCertSign,cRLSign,digitalSignature"]);
             new_key(command, &paths.authority_key()).arg("-out").arg(&paths.authority);
         })?;
         paths.issue("localhost", "subjectAltName=DNS:localhost,IP:127.0.0.1", &paths.key, &paths.certificate)?;
