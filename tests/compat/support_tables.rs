@@ -55,6 +55,9 @@ fn record_repair_and_erasure() -> Fixture {
     rig.sql("UPDATE outbox SET aggregatetype = 'order' WHERE aggregateid = 'erased'");
     insert(&rig, "after_repair", 1);
     assert_eq!(catch_up(&rig), [6]);
+    // The horizon may lag behind the last event, which a fill would then send again.
+    let has_passed = "SELECT settled_xid > (SELECT max(xmin::text::int8) FROM outbox) FROM walpost.horizon";
+    eventually("the horizon", || catch_up(&rig).is_empty() && rig.value(has_passed) == "t");
     Fixture::of(&rig)
 }
 
