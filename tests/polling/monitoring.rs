@@ -30,7 +30,8 @@ fn backlog_behind_a_rate_limit_shows_in_the_metrics_and_the_guard() {
     let delivered = value(&relay, "walpost_commit_to_ack_seconds_count", &[]);
     assert!(delivered <= 5.0 * started.elapsed().as_secs_f64() + 2.0, "{delivered}");
     assert!(value(&relay, "walpost_rate_limited_seconds_total", &[]) > 0.0);
-    rig.sql("SET walpost.delete_unsent = on; DELETE FROM outbox");
+    // A DELETE could lock a row while the relay marks it, and the stop would then be incomplete.
+    rig.sql("SET walpost.delete_unsent = on; TRUNCATE outbox");
     for name in ["walpost_pending_events", "walpost_oldest_pending_age_seconds", "walpost_guard_exceeded"] {
         wait_for_value(&relay, name, &[], 0.0);
     }
