@@ -73,7 +73,11 @@ fn library_packages(binary: &Path) -> Result<String> {
     // dpkg-shlibdeps runs only in a directory that looks like a source package.
     let source = Scratch::new("shlibdeps")?;
     write(&source.path().join("debian/control"), "Source: walpost\n\nPackage: walpost\nArchitecture: any\n")?;
-    let output = text_of(Command::new("dpkg-shlibdeps").arg("-O").arg(binary).current_dir(source.path()))?;
+    // Debian's libraries come first, because a compiler from elsewhere has a libgcc that belongs to no package.
+    let multiarch = text_of(Command::new("dpkg-architecture").arg("-qDEB_HOST_MULTIARCH"))?;
+    let mut command = Command::new("dpkg-shlibdeps");
+    command.arg("-O").arg(format!("-l/usr/lib/{multiarch}")).arg(binary);
+    let output = text_of(command.current_dir(source.path()))?;
     let packages = output.lines().find_map(|line| line.strip_prefix("shlibs:Depends="));
     packages.map(str::to_owned).context("dpkg-shlibdeps printed no dependencies")
 }
