@@ -151,7 +151,8 @@ fn broker_down() {
 fn topic_missing_and_rows_deferred() {
     let stage = Stage::start(Installation::new("incident_deferred", shared_kafka()));
     stage.installation.rig.sql(FOR_MISSING_TOPIC);
-    stage.assert_alerts(&[&["WalpostDeadLetters", "WalpostEventsLostOrStopped"]], "rows_deferred");
+    let alerts = ["WalpostDeadLetters", "WalpostEventsLostOrStopped", "WalpostPendingEventOld"];
+    stage.assert_alerts(&[&alerts], "rows_deferred");
 }
 
 #[test]
