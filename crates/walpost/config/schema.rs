@@ -19,7 +19,8 @@ const DECIMAL: &str = r"[0-9]+(\.[0-9]{1,2})?";
 const INTEGER: &str = r"\+?[0-9]+";
 
 /// The usual units of `spelling::duration_millis`, except `m`, which is case-sensitive.
-const DURATION_UNITS: &str = "ms|msec|millis|milliseconds?|s|secs?|seconds?|mins?|minutes?|h|hr|hours?|d|days?";
+const DURATION_UNITS: &str =
+    "ms|msec|millis|milliseconds?|s|secs?|seconds?|mins?|minutes?|h|hr|hours?|d|days?|w|weeks?";
 /// The usual units of `spelling::size_bytes`.
 const SIZE_UNITS: &str = "b|(k|m|g)(b|i|ib)";
 
