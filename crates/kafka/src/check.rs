@@ -3,11 +3,11 @@
 //! The check creates and writes nothing. It cannot verify write access to a topic, because brokers report a missing
 //! Write ACL only to a client that writes.
 
+mod brokers;
 mod idempotence;
 mod lookup;
 
 use std::collections::BTreeMap;
-use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
 pub use lookup::TopicLookup;
@@ -34,9 +34,6 @@ const LIMIT: Duration = Duration::from_secs(15);
 
 /// How long to retry when every broker refuses connections.
 const LIMIT_WHEN_DOWN: Duration = Duration::from_secs(3);
-
-/// A metadata response lists the brokers whether or not this topic exists.
-const ANY_TOPIC: &str = "walpost-check";
 
 /// One day. An ordinary outage may exceed a shorter retention or timestamp limit.
 const SHORT_RETENTION_MS: u64 = 86_400_000;
@@ -155,7 +152,12 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
     let Some(cluster) = cluster_id(&client, deadline) else {
         return (vec![unreachable(settings, client.context())], Vec::new());
     };
-    if let Some(cause) = unreachable_broker(&client, settings) {
+    let addresses = brokers::advertised_addresses(&client);
+    let failure = match &addresses {
+        Some(addresses) => brokers::first_unreachable(addresses, settings),
+        None => client.context().last_error(),
+    };
+    if let Some(cause) = failure {
         let message = format!("cannot connect to an address that the cluster advertises: {cause}");
         return (vec![Finding::error(codes::KAFKA_UNREACHABLE, "brokers", message, MISADVERTISED)], Vec::new());
     }
@@ -175,37 +177,12 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
             Err(finding) => findings.push(finding),
         }
     }
-    findings.extend(too_few_brokers(&client, settings));
+    if let Some(addresses) = &addresses {
+        findings.extend(brokers::too_few_for_new_topics(addresses.len(), settings));
+    }
     findings.extend(idempotence::finding(&client));
     findings.extend(transaction_latency(&existing));
     (findings, existing)
-}
-
-/// Tries the brokers' own addresses. A client uses the bootstrap address only to learn those.
-fn unreachable_broker(client: &Client, settings: &Settings) -> Option<String> {
-    let Ok(metadata) = client.client().fetch_metadata(Some(ANY_TOPIC), LIMIT_WHEN_DOWN) else {
-        return client.context().last_error();
-    };
-    let mut brokers = metadata.brokers().iter().map(|broker| format!("{}:{}", broker.host(), broker.port()));
-    brokers.find(|broker| {
-        let mut addresses = broker.to_socket_addrs().into_iter().flatten();
-        settings.servers() != broker
-            && !addresses.any(|address| TcpStream::connect_timeout(&address, LIMIT_WHEN_DOWN).is_ok())
-    })
-}
-
-/// Warns if the brokers would refuse to create a topic. It is no error, because the metadata leaves out a broker that
-/// is down, and such a broker can still get replicas.
-fn too_few_brokers(client: &Client, settings: &Settings) -> Option<Finding> {
-    let replicas = settings.topic_creation()?.most_replicas()?;
-    let brokers = client.client().fetch_metadata(Some(ANY_TOPIC), LIMIT_WHEN_DOWN).ok()?.brokers().len();
-    if replicas <= brokers {
-        return None;
-    }
-    let message =
-        format!("a new topic needs {replicas} brokers for its replicas, but the cluster shows only {brokers}");
-    let remedy = "start the other brokers, or lower the replication factor in [sink.topic_creation]";
-    Some(Finding::warning(codes::TOPIC_CREATE_FAILED, "brokers", message, remedy))
 }
 
 /// Returns the cluster id, or `None` as soon as it is clear that no broker will answer.
