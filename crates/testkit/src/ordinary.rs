@@ -312,13 +312,14 @@ impl Ordinary {
     }
 
     /// Makes a rolling update to the current file and program. Each old instance stops once a new one has started.
-    /// Returns the old instances.
+    /// Returns the old instances once a new one has taken over.
     pub fn roll(&mut self) -> Result<Vec<Ended>, Error> {
         let mut stopped = Vec::new();
         for _ in 0..self.instances.len() {
             self.instances.push(self.start_instance()?);
             stopped.push(self.instances.remove(0).stop(LIMIT)?);
         }
+        wait_until("a new instance to take over", LIMIT, || self.instances.iter().any(has_become_active))?;
         Ok(stopped)
     }
 
@@ -373,9 +374,13 @@ fn has_failed(instance: &Relay) -> bool {
 }
 
 fn has_started(instance: &Relay) -> bool {
-    let log = instance.log();
-    if log.says("[standing_by]") {
+    if instance.log().says("[standing_by]") {
         return instance.get("/livez?takeover", LIMIT).is_ok_and(|answer| answer.status == 200);
     }
+    has_become_active(instance)
+}
+
+fn has_become_active(instance: &Relay) -> bool {
+    let log = instance.log();
     ["[streaming]", "[polling]", "[backfill_started]", "[fill_started]"].iter().any(|code| log.says(code))
 }

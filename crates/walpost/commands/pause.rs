@@ -78,7 +78,8 @@ pub(crate) async fn pause(settings: Settings, options: Pausing) -> Outcome {
         report!("{}", problem(topic, pause).what);
     }
     match instances {
-        0 => report!("no instance is running, and the next one starts paused"),
+        // A standby that has yet to take the slot, or an instance that is reconnecting, runs but cannot be seen.
+        0 => report!("no instance is active, and the next one starts paused"),
         count => report!("{} confirmed it", output::counted(count, "instance")),
     }
     if options.topics.is_empty() && !settings.is_polling() {
@@ -110,7 +111,7 @@ pub(crate) async fn resume(settings: Settings, options: Pausing) -> Outcome {
         report!("resumed {subject}");
         match await_instances(&sql, &settings, options.timeout.min(RESUME_TIMEOUT)).await? {
             Answer::Confirmed(0) => {
-                output::report(Hint::new("no instance is running; to start one, run: ").walpost("run"));
+                output::report(Hint::new("no instance is active yet; if none is running, start one: ").walpost("run"));
             }
             Answer::Confirmed(count) => report!("{} confirmed it", output::counted(count, "instance")),
             Answer::Missing(names) => report!("{} has not confirmed it yet", names.join(" and ")),

@@ -96,7 +96,7 @@ fn paused_topic_waits_in_order_while_the_others_flow() {
 fn first_start_is_paused_too() {
     for mode in MODES {
         let mut shop = prepare(mode);
-        call(&shop, "pause").assert_said(0, &["no instance is running, and the next one starts paused"]);
+        call(&shop, "pause").assert_said(0, &["no instance is active, and the next one starts paused"]);
         shop.insert(ORDERS, "k", "1").unwrap();
         shop.start_instances().unwrap();
         call(&shop, "pause").assert_said(0, &["confirmed it"]);
