@@ -319,7 +319,9 @@ impl Ordinary {
             self.instances.push(self.start_instance()?);
             stopped.push(self.instances.remove(0).stop(LIMIT)?);
         }
-        wait_until("a new instance to take over", LIMIT, || self.instances.iter().any(has_become_active))?;
+        if !self.instances.is_empty() {
+            wait_until("a new instance to take over", LIMIT, || self.instances.iter().any(has_become_active))?;
+        }
         Ok(stopped)
     }
 
