@@ -25,7 +25,7 @@ fn postgres_19_decodes_at_the_default_wal_level_and_an_excepted_outbox_is_refuse
 
     shop.sql(Role::Administrator, "CREATE PUBLICATION most FOR ALL TABLES WITH (publish = 'insert')").unwrap();
     shop.configure(|config| config.set("source", "publication", "'most'")).unwrap();
-    shop.call(&["init"]).unwrap().assert_success();
+    shop.call(&["init", "--older-rows", "leave"]).unwrap().assert_success();
     let except_another = "CREATE TABLE other (); ALTER PUBLICATION most SET ALL TABLES EXCEPT (TABLE other)";
     shop.sql(Role::Administrator, except_another).unwrap();
     shop.call(&["check"]).unwrap().assert_said(0, &["[publication_has_exceptions]"]);

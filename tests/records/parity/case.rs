@@ -86,12 +86,15 @@ pub(super) struct Case {
 }
 
 /// The expected behavior of walpost where Debezium fails or publishes invalid data.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Ours {
     records: Vec<Expected>,
     #[serde(default)]
     pub(super) dead_letters: Vec<DeadLetter>,
+    /// The IDs of the rows that wait behind a dead letter.
+    #[serde(default)]
+    pub(super) parked: Vec<String>,
     pub(super) refuses_start: Option<Vec<String>>,
     pub(super) stops: Option<Vec<String>>,
     /// A note for readers. The absence of `timestamp_ms` has the same meaning.
@@ -230,7 +233,7 @@ impl Case {
             }
         }
         assert!(records.len() < self.expected().len(), "{difference:?} changes nothing in {}", self.name);
-        self.ours_expected = Some(Ours { records, dead_letters: Vec::new(), refuses_start, stops, _timestamp: None });
+        self.ours_expected = Some(Ours { records, refuses_start, stops, ..Ours::default() });
     }
 
     /// Returns the records that must arrive.
@@ -276,11 +279,13 @@ impl Case {
     /// Whether the case can share a relay with others.
     ///
     /// It cannot if it publishes more than its own table or uses unprefixed topics. It also cannot if it would disturb
-    /// the others: by stopping the relay, by altering a table that a restarted relay needs, or by causing retries.
+    /// the others: by stopping the relay, by altering a table that a restarted relay needs, by having rows from before
+    /// the slot, or by causing retries.
     pub(super) fn can_share_relay(&self) -> bool {
         let is_own = |record: &Expected| record.topic.starts_with(&self.prefix);
         self.publication_for.is_none()
             && !self.dml.iter().any(|statement| statement.starts_with("alter table"))
+            && !self.ddl.iter().any(|statement| statement.starts_with("insert"))
             && !(self.has_bad_rows() && self.broker_may_reject())
             && self.router.get("table.op.invalid.behavior").is_none_or(|to| !to.eq_ignore_ascii_case("fatal"))
             && self.expected().iter().chain(&self.debezium_records).all(is_own)

@@ -1,7 +1,7 @@
 //! Checks that `walpost.dead_letter` holds exactly the rows that a case expects.
 //!
-//! Cases use the default policy, so a row that follows a bad row with the same key would be parked, and would count as
-//! a difference.
+//! Cases use the default policy, so a row that follows a bad row with the same key is parked. That counts as a
+//! difference, unless the case lists the row.
 
 use walpost_testkit::servers::Database;
 
@@ -22,12 +22,18 @@ struct StoredEntry {
 /// Describes each difference between a case's actual and expected dead letters.
 pub(super) fn differences(database: &Database, case: &Case) -> Outcome<Vec<String>> {
     let expected = case.ours().map_or(&[][..], |ours| &ours.dead_letters);
-    let found = read(database, case)?;
+    let (parked, found): (Vec<_>, Vec<_>) =
+        read(database, case)?.into_iter().partition(|entry| entry.cause == "parked");
     let mut differences: Vec<_> = expected.iter().zip(&found).flat_map(|(row, entry)| compare(row, entry)).collect();
     let missing = expected.get(found.len()..).unwrap_or_default();
     differences.extend(missing.iter().map(|row| format!("the row {} was not dead-lettered", row.id)));
     let more = found.get(expected.len()..).unwrap_or_default();
     differences.extend(more.iter().map(|entry| format!("unexpected dead letter: {entry:?}")));
+    let expected_parked = case.ours().map_or(&[][..], |ours| &ours.parked);
+    let has_expected_ids = parked.iter().map(|entry| &entry.id).eq(expected_parked);
+    if !has_expected_ids || parked.iter().any(|entry| !entry.problem.is_empty()) {
+        differences.push(format!("expected the parked rows {expected_parked:?}\n    found {parked:?}"));
+    }
     Ok(differences)
 }
 
