@@ -26,8 +26,9 @@ use crate::report::pauses::{problem, resume_hint};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long a slot must stay free before it counts as unused. An instance releases it to apply a pause.
-const RECONNECT_TIME: Duration = Duration::from_secs(2);
+/// How long a slot must stay free before it counts as unused. An instance releases it to apply a pause, which it
+/// may do before the first check, and a standby may then take it.
+const RECONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// A resumed relay needs no confirmation, so a dead instance must not delay the command.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,7 +79,7 @@ pub(crate) async fn pause(settings: Settings, options: Pausing) -> Outcome {
         report!("{}", problem(topic, pause).what);
     }
     match instances {
-        // A standby that has yet to take the slot, or an instance that is reconnecting, runs but cannot be seen.
+        // An instance that waits for its broker, for example, runs but does not hold the slot.
         0 => report!("no instance is active, and the next one starts paused"),
         count => report!("{} confirmed it", output::counted(count, "instance")),
     }
@@ -199,10 +200,12 @@ enum Answer {
 
 async fn await_instances(sql: &sql::Session, settings: &Settings, timeout: Duration) -> Result<Answer, SetupError> {
     let deadline = Instant::now() + timeout;
-    let mut seen_at: Option<Instant> = None;
+    // A poller keeps its lease while it applies a pause.
+    let reconnect_time = if settings.is_polling() { Duration::ZERO } else { RECONNECT_TIME.min(timeout) };
+    let mut seen_at = Instant::now();
     loop {
         let (running, missing) = pausing::unconfirmed(sql, settings).await?;
-        let is_reconnecting = running == 0 && seen_at.is_some_and(|at| at.elapsed() < RECONNECT_TIME);
+        let is_reconnecting = running == 0 && seen_at.elapsed() < reconnect_time;
         if missing.is_empty() && !is_reconnecting {
             return Ok(Answer::Confirmed(running));
         }
@@ -210,7 +213,7 @@ async fn await_instances(sql: &sql::Session, settings: &Settings, timeout: Durat
             if Instant::now() >= deadline {
                 return Ok(Answer::Missing(missing));
             }
-            seen_at = Some(Instant::now());
+            seen_at = Instant::now();
         }
         sleep(CHECK_INTERVAL).await;
     }
