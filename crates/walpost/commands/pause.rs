@@ -26,8 +26,8 @@ use crate::report::pauses::{problem, resume_hint};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long a slot must stay free before it counts as unused. An instance releases it to apply a pause, which it
-/// may do before the first check, and a standby may then take it.
+/// How long a slot must stay free before it counts as unused. An instance releases the slot to apply a pause,
+/// sometimes before this command first checks it. The slot is also free during a takeover.
 const RECONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// A resumed relay needs no confirmation, so a dead instance must not delay the command.
@@ -79,7 +79,7 @@ pub(crate) async fn pause(settings: Settings, options: Pausing) -> Outcome {
         report!("{}", problem(topic, pause).what);
     }
     match instances {
-        // An instance that waits for its broker, for example, runs but does not hold the slot.
+        // An instance that does not hold the slot may still be running.
         0 => report!("no instance is active, and the next one starts paused"),
         count => report!("{} confirmed it", output::counted(count, "instance")),
     }
@@ -200,7 +200,7 @@ enum Answer {
 
 async fn await_instances(sql: &sql::Session, settings: &Settings, timeout: Duration) -> Result<Answer, SetupError> {
     let deadline = Instant::now() + timeout;
-    // A poller keeps its lease while it applies a pause.
+    // A poller stays listed in walpost.poller while it applies a pause, so there is nothing to wait for.
     let reconnect_time = if settings.is_polling() { Duration::ZERO } else { RECONNECT_TIME.min(timeout) };
     let mut seen_at = Instant::now();
     loop {
