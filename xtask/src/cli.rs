@@ -18,7 +18,7 @@ Benchmark options:
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,
                      protobuf, json-schema, cloudevents-binary, cloudevents-structured, body, mask,
                      hash, encrypt, wrk, webhook, load-tool, rabbitmq, nats, redis, sqs, pubsub,
-                     python-publisher, baseline, poll-baseline, debezium-server, uncompressed,
+                     python-publisher, baseline, poll-baseline, debezium-server, compressed,
                      exactly-once-baseline, debezium-exactly-once
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20],
                      and in cluster [default: 2 or 10, by the load]

@@ -6,7 +6,7 @@
 use anyhow::Result;
 
 use crate::contestant::Contestant::{
-    self, Baseline, DebeziumExactlyOnce, DebeziumTuned, ExactlyOnce, ExactlyOnceBaseline, Kafka, Uncompressed,
+    self, Baseline, Compressed, DebeziumExactlyOnce, DebeziumTuned, ExactlyOnce, ExactlyOnceBaseline, Kafka,
 };
 use crate::network::Network;
 use crate::outbox::Outbox;
@@ -35,7 +35,7 @@ struct SteadyLoad<'a> {
 pub(crate) fn plans(partitions: &[u32], round_trips: &[u32], scale: f64) -> Vec<Plan> {
     let first_count = partitions.get(..1).unwrap_or_default();
     let everybody =
-        &[Kafka, Uncompressed, Baseline, ExactlyOnce, ExactlyOnceBaseline, DebeziumTuned, DebeziumExactlyOnce];
+        &[Kafka, Compressed, Baseline, ExactlyOnce, ExactlyOnceBaseline, DebeziumTuned, DebeziumExactlyOnce];
     let pair = &[Kafka, DebeziumTuned];
     let bursts = Pace { per_transaction: 50, ..Pace::new(50, SECONDS) };
     let steady_loads = [

@@ -15,10 +15,10 @@ pub(crate) enum Contestant {
     Producer,
     /// walpost with the null sink, which discards all records.
     Null,
-    /// walpost publishing to Kafka, at least once and with lz4.
+    /// walpost publishing to Kafka, with its default settings.
     Kafka,
-    /// The same without compression, which is the default.
-    Uncompressed,
+    /// The same with lz4.
+    Compressed,
     /// walpost publishing to Kafka, with the checkpoint in the same Kafka transactions as the events.
     ExactlyOnce,
     /// walpost publishing to Kafka, with `source.streaming = false`.
@@ -139,7 +139,7 @@ impl fmt::Display for Contestant {
             Self::Producer => "direct producer",
             Self::Null => "walpost, null sink",
             Self::Kafka => "walpost, Kafka",
-            Self::Uncompressed => "walpost, uncompressed",
+            Self::Compressed => "walpost, lz4",
             Self::ExactlyOnce => "walpost, exactly once",
             Self::ExactlyOnceBaseline => "baseline, exactly once",
             Self::Unstreamed => "walpost, protocol 1",

@@ -29,12 +29,8 @@ use crate::topics::Arrival;
 use crate::workload::Rows;
 
 /// The producer settings of the peers. They match walpost's defaults, and both Kafka clients accept them.
-const PRODUCER: &[(&str, &str)] = &[
-    ("acks", "all"),
-    ("enable.idempotence", "true"),
-    ("max.in.flight.requests.per.connection", "5"),
-    ("compression.type", "lz4"),
-];
+const PRODUCER: &[(&str, &str)] =
+    &[("acks", "all"), ("enable.idempotence", "true"), ("max.in.flight.requests.per.connection", "5")];
 
 /// The time for a poller to finish its startup queries and reach its idle interval.
 const IDLE_LEAD: Duration = Duration::from_secs(2);

@@ -195,10 +195,12 @@ impl<'a> Setup<'a> {
         Ok(walpost)
     }
 
-    /// Adds the Kafka sink. It compresses as the tuned peers do, so that the brokers have the same work.
     fn kafka(&self, config: Config) -> Config {
-        let codec = if self.contestant == Contestant::Uncompressed { "none" } else { "lz4" };
-        config.kafka(&self.bootstrap()).set("sink.kafka", "compression.type", &toml_string(codec))
+        let config = config.kafka(&self.bootstrap());
+        if self.contestant == Contestant::Compressed {
+            return config.set("sink.kafka", "compression.type", r#""lz4""#);
+        }
+        config
     }
 
     /// Returns a minimal configuration, so that the benchmark measures the defaults.

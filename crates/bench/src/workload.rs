@@ -234,11 +234,11 @@ impl Workload {
 
     fn contestants(self) -> Vec<Contestant> {
         use Contestant::{
-            Debezium, DebeziumTuned, ExactlyOnce, Kafka, Namastack, Null, PgRecvlogical, Poll, Producer, Textbook,
-            TextbookParallel, TwoShards, Uncompressed,
+            Compressed, Debezium, DebeziumTuned, ExactlyOnce, Kafka, Namastack, Null, PgRecvlogical, Poll, Producer,
+            Textbook, TextbookParallel, TwoShards,
         };
         match self {
-            Self::Singles => vec![Null, Kafka, Uncompressed, ExactlyOnce, PgRecvlogical, DebeziumTuned, Debezium],
+            Self::Singles => vec![Null, Kafka, Compressed, ExactlyOnce, PgRecvlogical, DebeziumTuned, Debezium],
             Self::Fifties => vec![Null, Kafka, ExactlyOnce, PgRecvlogical, DebeziumTuned, Debezium],
             Self::Large | Self::OtherWal | Self::SomeTopics => vec![PgRecvlogical, Kafka],
             Self::OneTransaction => vec![PgRecvlogical, Kafka, Contestant::Unstreamed, ExactlyOnce],
@@ -254,7 +254,7 @@ impl Workload {
             }
             Self::OtherWalLive | Self::Growth => vec![Kafka],
             Self::Network => vec![Kafka, ExactlyOnce, DebeziumTuned, Debezium],
-            Self::Cluster => vec![Kafka, Uncompressed, Contestant::Baseline, DebeziumTuned],
+            Self::Cluster => vec![Kafka, Compressed, Contestant::Baseline, DebeziumTuned],
             Self::Instructions => vec![Null, Kafka],
             Self::Contracts => vec![
                 Kafka,
