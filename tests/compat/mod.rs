@@ -8,6 +8,7 @@ mod deferred;
 mod gaps;
 mod interface;
 mod messages;
+mod notes;
 mod numbers;
 mod polling;
 mod progress;

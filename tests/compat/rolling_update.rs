@@ -12,8 +12,8 @@ use walpost_testkit::servers::{Postgres, PostgresEndpoint, released_binary, shar
 
 use crate::support::rig::{LIMIT, WALPOST, eventually};
 
-/// Version 0.7.0.
-const RELEASE: &str = "95b5602b";
+/// Version 0.8.0.
+const RELEASE: &str = "2b09a283";
 
 /// Each writer has one key, and numbers its events from 0.
 const WRITERS: usize = 3;
