@@ -52,6 +52,24 @@ impl Setup {
         postgres.psql(DATABASE, include_str!("catalog.sql")).unwrap().into_iter().flatten().collect()
     }
 
+    /// Up to version 0.8.0, a new polled table was ordered by its primary key.
+    fn with_own_id(&self, released: &BTreeSet<String>) -> BTreeSet<String> {
+        let mut lines = BTreeSet::from([
+            "table public.outbox: column walpost_id bigint NOT NULL IDENTITY".to_owned(),
+            "table public.outbox: CREATE UNIQUE INDEX outbox_walpost_id ON public.outbox USING btree (walpost_id)"
+                .to_owned(),
+            format!("sequence public.outbox_walpost_id_seq: owner {OWNER}"),
+        ]);
+        if self.arguments.contains(&"--grant-to") {
+            lines.insert("sequence public.outbox_walpost_id_seq: grant SELECT, UPDATE to relay".to_owned());
+        }
+        for line in released {
+            let is_index = line.contains("CREATE INDEX outbox_walpost_");
+            lines.insert(if is_index { line.replace(", id)", ", walpost_id)") } else { line.clone() });
+        }
+        lines
+    }
+
     fn assert_unchanged_in(&self, modes: &[&str]) {
         for mode in modes {
             let file = format!("catalogs/{mode}_{}.txt", self.name);
@@ -64,6 +82,13 @@ impl Setup {
                 if text.contains("walpost.lease") && !text.contains("keep_unsent") {
                     released.retain(|line| !is_about_triggers(line));
                     catalog.retain(|line| !is_about_triggers(line));
+                }
+                if text.contains("keep_unsent") {
+                    released.retain(|line| !is_trigger_code(line));
+                    catalog.retain(|line| !is_trigger_code(line));
+                }
+                if *mode == "poll" && !self.has_outbox && !text.contains("walpost_id") {
+                    released = self.with_own_id(&released);
                 }
                 let missing = &released - &catalog;
                 let added = &catalog - &released;
@@ -98,6 +123,12 @@ fn is_about_triggers(line: &str) -> bool {
         "column walpost.publisher.source: grant SELECT to orders",
     ];
     functions.iter().any(|name| line.contains(name)) || others.contains(&line)
+}
+
+/// `init` replaces the code of the triggers in an upgrade, which other tests show. Their owners and grants stay.
+fn is_trigger_code(line: &str) -> bool {
+    let is_body = line.starts_with("function walpost.keep_") && line.contains(": body ");
+    is_body || line.contains("CREATE CONSTRAINT TRIGGER walpost_order")
 }
 
 #[test]

@@ -49,7 +49,7 @@ UNION
 SELECT format('table %s: %s', name, pg_get_indexdef(indexrelid))
 FROM relations JOIN pg_index ON indrelid = relations.oid WHERE NOT relispartition
 UNION
-SELECT format('table %s: %s', name, pg_get_triggerdef(pg_trigger.oid))
+SELECT format('table %s: %s', name, regexp_replace(pg_get_triggerdef(pg_trigger.oid), '\s+', ' ', 'g'))
 FROM relations JOIN pg_trigger ON tgrelid = relations.oid WHERE NOT relispartition AND NOT tgisinternal
 UNION
 -- Releases up to 0.5.0 call jsonb_exists by its operator, which some migration tools take for a parameter.

@@ -10,6 +10,7 @@ mod interface;
 mod messages;
 mod notes;
 mod numbers;
+mod order_trigger;
 mod polling;
 mod progress;
 mod progress_report;

@@ -21,10 +21,19 @@ CREATE TABLE second_half (dropped int, LIKE outbox);
 ALTER TABLE second_half DROP dropped;
 ALTER TABLE outbox ATTACH PARTITION second_half FOR VALUES WITH (MODULUS 2, REMAINDER 1)";
 
+/// Returns a table of walpost's layout, and one that an earlier release has created, each with the name of its ID.
+fn both_layouts(label: &str) -> [(Polling, &'static str); 2] {
+    [(Polling::ready(label), "walpost_id"), (Polling::ordered_by_primary_key(label), "id")]
+}
+
 fn event(number: i64) -> String {
     format!(
         "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', 'k', 'E', '{number}')"
     )
+}
+
+fn event_of_other_key(number: i64) -> String {
+    event(number).replace("'k'", "'other'")
 }
 
 /// Runs `slow` in an open transaction, commits `fast` in another, and then runs `end` in the first.
@@ -116,18 +125,19 @@ fn all_rows_of_a_transaction_follow_an_earlier_commit_and_keep_their_own_order()
 
 #[test]
 fn rows_keep_their_ids_unless_a_higher_one_of_their_key_has_committed() {
-    let rig = Polling::ready("commit_order_unchanged");
-    rig.write(1, 500, 3);
-    block_on(async {
-        let open = connect(&rig.database.url()).await.unwrap();
-        let writer = connect(&rig.database.url()).await.unwrap();
-        writer.batch_execute(&format!("BEGIN; {}", event(501))).await.unwrap();
-        open.batch_execute(&format!("BEGIN; {}", event(502))).await.unwrap();
-        writer.batch_execute("COMMIT").await.unwrap();
-        open.batch_execute("COMMIT").await.unwrap();
-    });
-    overtake(&rig.database.url(), &event(503).replace("'k'", "'other'"), &event(504), "COMMIT");
-    assert_eq!(rig.value("SELECT count(*) FROM outbox WHERE payload = to_jsonb(id)"), "504");
+    for (rig, id) in both_layouts("commit_order_unchanged") {
+        rig.write(1, 500, 3);
+        block_on(async {
+            let open = connect(&rig.database.url()).await.unwrap();
+            let writer = connect(&rig.database.url()).await.unwrap();
+            writer.batch_execute(&format!("BEGIN; {}", event(501))).await.unwrap();
+            open.batch_execute(&format!("BEGIN; {}", event(502))).await.unwrap();
+            writer.batch_execute("COMMIT").await.unwrap();
+            open.batch_execute("COMMIT").await.unwrap();
+        });
+        overtake(&rig.database.url(), &event_of_other_key(503), &event(504), "COMMIT");
+        assert_eq!(rig.value(&format!("SELECT count(*) FROM outbox WHERE payload = to_jsonb({id})")), "504");
+    }
 }
 
 #[test]
@@ -139,9 +149,10 @@ fn a_key_that_is_set_later_and_the_last_row_of_a_bulk_insert_keep_their_order() 
         event(2)
     );
     for slow in [later_key, bulk] {
-        let rig = Polling::ready("commit_order_key");
-        overtake(&rig.database.url(), &slow, &event(1), "COMMIT");
-        assert_eq!(payloads_by(&rig, "id"), "1 2");
+        for (rig, id) in both_layouts("commit_order_key") {
+            overtake(&rig.database.url(), &slow, &event(1), "COMMIT");
+            assert_eq!(payloads_by(&rig, id), "1 2");
+        }
     }
 }
 
@@ -157,7 +168,7 @@ fn copy_a_prepared_transaction_and_an_early_check_of_constraints_keep_the_order(
     overtake(&url, &event(5), &event(4), "PREPARE TRANSACTION 'late'");
     rig.sql("COMMIT PREPARED 'late'");
     overtake(&url, &event(7), &event(6), &format!("SET CONSTRAINTS ALL IMMEDIATE; {}; COMMIT", event(8)));
-    assert_eq!(payloads_by(&rig, "id"), "1 2 3 4 5 6 7 8");
+    assert_eq!(payloads_by(&rig, "walpost_id"), "1 2 3 4 5 6 7 8");
 }
 
 #[test]
@@ -172,28 +183,32 @@ fn copy_into_several_partitions_keeps_the_order() {
     };
     rig.sql(&copy(1, 8));
     overtake(&rig.database.url(), &copy(10, 17), &event(9), "COMMIT");
-    assert_eq!(payloads_by(&rig, "walpost_id"), Vec::from_iter((1..=17).map(|number| number.to_string())).join(" "));
+    let serializable = format!("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; {}", copy(19, 26));
+    overtake(&rig.database.url(), &serializable, &event(18), "COMMIT");
+    assert_eq!(payloads_by(&rig, "walpost_id"), Vec::from_iter((1..=26).map(|number| number.to_string())).join(" "));
 }
 
 #[test]
 fn a_failed_update_keeps_the_order_within_the_transaction() {
-    let rig = Polling::ready("commit_order_failed");
-    rig.sql(
-        "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''append only''; END';
+    for (rig, id) in both_layouts("commit_order_failed") {
+        rig.sql(
+            "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''append only''; END';
          CREATE TRIGGER refuse BEFORE UPDATE ON outbox FOR EACH ROW WHEN (OLD.payload = '3') EXECUTE FUNCTION refuse()",
-    );
-    overtake(&rig.database.url(), &[event(1), event(2), event(3)].join("; "), &event(4), "COMMIT");
-    assert_eq!(payloads_by(&rig, "id"), "1 2 3 4");
+        );
+        overtake(&rig.database.url(), &[event(1), event(2), event(3)].join("; "), &event(4), "COMMIT");
+        assert_eq!(payloads_by(&rig, id), "1 2 3 4");
+    }
 }
 
 #[test]
 fn a_later_deferred_foreign_key_to_the_id_fails_no_commit() {
-    let rig = Polling::ready("commit_order_referenced");
-    rig.sql("CREATE TABLE receipt (event bigint REFERENCES outbox (id) DEFERRABLE INITIALLY DEFERRED)");
-    let slow = format!("{}; INSERT INTO receipt SELECT max(id) FROM outbox", event(2));
-    overtake(&rig.database.url(), &slow, &event(1), "COMMIT");
-    assert_eq!(rig.value("SELECT count(*) FROM receipt"), "1");
-    call(&rig, "check").assert_said(0, &[&format!("{OMITTED} … the foreign key")]);
+    for (rig, id) in both_layouts("commit_order_referenced") {
+        rig.sql(&format!("CREATE TABLE receipt (event bigint REFERENCES outbox ({id}) DEFERRABLE INITIALLY DEFERRED)"));
+        let slow = format!("{}; INSERT INTO receipt SELECT max({id}) FROM outbox", event(2));
+        overtake(&rig.database.url(), &slow, &event(1), "COMMIT");
+        assert_eq!(rig.value("SELECT count(*) FROM receipt"), "1");
+        call(&rig, "check").assert_said(0, &[&format!("{OMITTED} … the foreign key")]);
+    }
 }
 
 #[test]
@@ -215,25 +230,30 @@ fn an_owner_without_privileges_still_guards_deletes_and_is_reported() {
 
 #[test]
 fn serializable_writers_do_not_conflict_through_the_trigger() {
-    let rig = Polling::ready("commit_order_serializable");
-    block_on(async {
-        let mut writers = Vec::new();
-        for number in (1..=4).rev() {
-            let writer = connect(&rig.database.url()).await.unwrap();
-            writer.batch_execute("BEGIN ISOLATION LEVEL SERIALIZABLE; SET LOCAL enable_seqscan = off").await.unwrap();
-            let inserted = writer.query_one(&format!("{} RETURNING ctid::text", event(number)), &[]).await.unwrap();
-            let update = format!("UPDATE outbox SET event_type = 'F' WHERE ctid = '{}'", inserted.get::<_, &str>(0));
-            writer.batch_execute(&update).await.unwrap();
-            writers.push(writer);
-        }
-        // All triggers run before the first commit, so each would see the others' predicate locks.
-        for statement in ["SET CONSTRAINTS ALL IMMEDIATE", "COMMIT"] {
-            for writer in writers.iter().rev() {
-                writer.batch_execute(statement).await.unwrap();
+    for (rig, id) in both_layouts("commit_order_serializable") {
+        block_on(async {
+            let mut writers = Vec::new();
+            for number in (1..=4).rev() {
+                let writer = connect(&rig.database.url()).await.unwrap();
+                writer
+                    .batch_execute("BEGIN ISOLATION LEVEL SERIALIZABLE; SET LOCAL enable_seqscan = off")
+                    .await
+                    .unwrap();
+                let inserted = writer.query_one(&format!("{} RETURNING ctid::text", event(number)), &[]).await.unwrap();
+                let update =
+                    format!("UPDATE outbox SET event_type = 'F' WHERE ctid = '{}'", inserted.get::<_, &str>(0));
+                writer.batch_execute(&update).await.unwrap();
+                writers.push(writer);
             }
-        }
-    });
-    assert_eq!(payloads_by(&rig, "id"), "1 2 3 4");
+            // All triggers run before the first commit, so each would see the others' predicate locks.
+            for statement in ["SET CONSTRAINTS ALL IMMEDIATE", "COMMIT"] {
+                for writer in writers.iter().rev() {
+                    writer.batch_execute(statement).await.unwrap();
+                }
+            }
+        });
+        assert_eq!(payloads_by(&rig, id), "1 2 3 4");
+    }
 }
 
 #[test]
@@ -242,8 +262,9 @@ fn a_later_migration_fails_no_commit() {
         "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''append only''; END';
          CREATE TRIGGER refuse BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION refuse()",
         "ALTER TABLE outbox REPLICA IDENTITY NOTHING; CREATE PUBLICATION audit FOR TABLE outbox",
-        "ALTER TABLE outbox RENAME id TO position",
-        "ALTER TABLE outbox DROP id",
+        "ALTER TABLE outbox RENAME walpost_id TO position",
+        "ALTER TABLE outbox DROP walpost_id",
+        "ALTER TABLE outbox ALTER aggregate_id TYPE varchar(50), DROP headers",
         "ALTER TABLE outbox RENAME TO renamed; CREATE VIEW outbox AS TABLE renamed",
     ] {
         let rig = Polling::ready("commit_order_migration");
@@ -296,6 +317,116 @@ fn an_id_of_the_application_is_never_changed() {
     assert!(!call(&rig, "check").output.says("[poll_id_order]"));
     call(&rig, "run --drain").assert_success();
     rig.assert_in_order(1..=5);
+}
+
+#[test]
+fn the_primary_key_of_a_new_table_never_changes() {
+    let rig = Polling::ready("commit_order_primary_key");
+    overtake(&rig.database.url(), &event(2), &event(1), "COMMIT");
+    assert_eq!(payloads_by(&rig, "id"), "2 1");
+    call(&rig, "run --drain").assert_success();
+    assert_eq!(rig.numbers(), [1, 2]);
+
+    let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "commit_order_named_key", &[]);
+    rig.set("poll.columns", "id", "'id'");
+    for _ in 0..2 {
+        call(&rig, "init --with-outbox").assert_said(0, &["[poll_id_order]", "walpost_id"]);
+        assert_eq!(order_triggers(&rig), "0");
+    }
+}
+
+#[test]
+fn a_scheduled_row_keeps_its_primary_key_and_overtakes_no_earlier_row_of_its_key() {
+    let rig = Polling::ordered_by_primary_key("commit_order_scheduled");
+    let schedule = "UPDATE outbox SET next_attempt_at = now() + '1 day' WHERE payload = '3'";
+    let slow = [event_of_other_key(1), event(2), event(3), event(4), schedule.to_owned()].join("; ");
+    for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
+        let slow = format!("SET TRANSACTION ISOLATION LEVEL {level}; {slow}");
+        overtake(&rig.database.url(), &slow, &[event_of_other_key(5), event(6)].join("; "), "COMMIT");
+        assert_eq!(payloads_by(&rig, "id"), "2 3 5 6 1 4", "{level}");
+        assert_eq!(rig.value("WITH gone AS (DELETE FROM outbox WHERE id = 3 RETURNING payload) TABLE gone"), "3");
+        rig.sql("SET walpost.delete_unsent = on; TRUNCATE outbox RESTART IDENTITY");
+    }
+}
+
+#[test]
+fn a_primary_key_changes_only_from_the_first_row_whose_key_was_overtaken() {
+    let rig = Polling::ordered_by_primary_key("commit_order_few_changes");
+    let url = rig.database.url();
+    overtake(&url, &[event_of_other_key(1), event_of_other_key(2)].join("; "), &event(3), "COMMIT");
+    overtake(&url, &[event_of_other_key(4), event(5), event_of_other_key(6)].join("; "), &event(7), "COMMIT");
+    assert_eq!(rig.value("SELECT string_agg(id::text, ' ' ORDER BY payload) FROM outbox"), "1 2 3 4 8 9 7");
+}
+
+#[test]
+fn rows_that_are_moved_as_the_hint_says_keep_their_place() {
+    let rig = Polling::ready("commit_order_moved");
+    rig.write(1, 2, 1);
+    rig.sql("CREATE TABLE detached (LIKE outbox INCLUDING ALL); INSERT INTO detached TABLE outbox");
+    rig.sql("SET walpost.delete_unsent = on; DELETE FROM outbox");
+    rig.write(3, 3, 1);
+    let setting = "SET LOCAL walpost.keep_ids = on";
+    call(&rig, "check").assert_said(0, &["[poll_rows_left_behind]", setting]);
+    rig.sql(&format!("BEGIN; {setting}; INSERT INTO outbox TABLE detached; COMMIT"));
+    assert_eq!(payloads_by(&rig, "walpost_id"), "1 2 3");
+}
+
+#[test]
+fn init_names_the_statement_that_a_migration_with_an_event_needs() {
+    let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "commit_order_pending", &[]);
+    let way_out = "SET CONSTRAINTS ALL IMMEDIATE";
+    for form in ["config sql --with-outbox", "config sql --short --with-outbox", "init --with-outbox"] {
+        call(&rig, form).assert_said(0, &[way_out]);
+    }
+    rig.sql(&format!("BEGIN; {}; {way_out}; CREATE INDEX ON outbox (event_type); COMMIT", event(1)));
+    assert!(!call(&rig, "init").output.contains(way_out));
+}
+
+/// Creates `is_valid`, which calls another function without its schema.
+const VALIDATOR: &str = "
+CREATE FUNCTION is_number(jsonb) RETURNS bool IMMUTABLE LANGUAGE sql AS $$ SELECT jsonb_typeof($1) = 'number' $$;
+CREATE FUNCTION is_valid(jsonb) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN is_number($1); END $$;
+REVOKE CREATE ON SCHEMA public FROM PUBLIC";
+
+#[test]
+fn a_function_that_relies_on_the_search_path_fails_neither_the_trigger_nor_the_mark() {
+    for usage in [
+        "ALTER TABLE outbox ADD CHECK (is_valid(payload))",
+        "CREATE INDEX ON outbox (is_valid(payload))",
+        "CREATE INDEX ON outbox (event_type) WHERE is_valid(payload)",
+        "CREATE OPERATOR !!! (RIGHTARG = jsonb, FUNCTION = is_valid); ALTER TABLE outbox ADD CHECK (!!! payload)",
+    ] {
+        let rig = Polling::ready("commit_order_path");
+        rig.sql(&format!("{VALIDATOR}; {usage}"));
+        call(&rig, "check").assert_said(0, &[OMITTED]);
+        let init = call(&rig, "init");
+        assert!(init.code() == Some(0) && !init.output.says(OMITTED), "{usage}: {init:?}");
+        overtake(&rig.database.url(), &event(2), &event(1), "COMMIT");
+        call(&rig, "run --drain").assert_success();
+        assert_eq!(rig.numbers(), [1, 2], "{usage}");
+    }
+}
+
+#[test]
+fn the_trigger_searches_no_schema_in_which_other_roles_can_create_objects() {
+    let rig =
+        adopting("commit_order_open", &format!("; {VALIDATOR}; ALTER TABLE outbox ADD CHECK (is_valid(payload))"));
+    rig.sql("GRANT CREATE ON SCHEMA public TO PUBLIC");
+    call(&rig, "init").assert_said(0, &[&format!("{OMITTED} … is_valid(jsonb) … SET search_path")]);
+    assert_eq!(order_triggers(&rig), "0");
+    rig.sql("ALTER FUNCTION is_valid SET search_path = public");
+    assert!(!call(&rig, "init").output.says(OMITTED));
+    overtake(&rig.database.url(), &event(2), &event(1), "COMMIT");
+    assert_eq!(payloads_by(&rig, "walpost_id"), "1 2");
+}
+
+#[test]
+fn a_writer_cannot_renumber_other_rows_through_the_settings() {
+    let rig = Polling::ready("commit_order_forged");
+    rig.sql(&event(1));
+    let function = rig.value("SELECT tgfoid::regproc FROM pg_trigger WHERE tgname = 'walpost_order'");
+    overtake(&rig.database.url(), &format!("SET LOCAL {function}_1 = '(0,1)'; {}", event(3)), &event(2), "COMMIT");
+    assert_eq!(payloads_by(&rig, "walpost_id"), "1 2 3");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Poll mode against real servers.
 
 mod commands;
+mod commit_cost;
 mod commit_order;
 mod enqueue;
 mod erase;

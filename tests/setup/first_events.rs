@@ -32,13 +32,17 @@ fn assert_gap_is_closed_by_replay(shop: &Ordinary) {
     assert_published(shop, [1]);
 }
 
-/// Asserts that the relay publishes nothing until a decision, and then the event 1 before a later one.
+/// Asserts that a command asks for a decision, and leaves no slot.
+#[track_caller]
+fn assert_asks_first(shop: &Ordinary, command: &str) {
+    call(shop, command).assert_said(4, &CHOICES);
+    assert_eq!(shop.value("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'walpost'").unwrap(), "0");
+}
+
+/// Asserts that the relay publishes the event 1 on request, and before a later one.
 #[track_caller]
 fn assert_sent_first_on_request(shop: &Ordinary) {
     write(shop, 2);
-    call(shop, "run --drain").assert_said(4, &CHOICES);
-    call(shop, "check").assert_said(5, &CHOICES);
-    call(shop, "status").assert_said(10, &CHOICES);
     assert_published(shop, []);
     call(shop, "init --older-rows send").assert_success();
     call(shop, "run --drain").assert_success();
@@ -62,7 +66,7 @@ fn they_need_a_decision_however_busy_the_server_is() {
     shop.sql(Role::Owner, "ALTER PUBLICATION walpost DROP TABLE outbox; ALTER PUBLICATION walpost ADD TABLE outbox")
         .unwrap();
     write(&shop, 1);
-    call(&shop, "init").assert_said(4, &CHOICES);
+    assert_asks_first(&shop, "init");
     assert_sent_first_on_request(&shop);
 }
 
@@ -76,6 +80,9 @@ fn they_need_a_decision_if_an_administrator_has_created_the_slot_beside_an_older
     // The update makes the row look newer than the slot.
     shop.sql(Role::Owner, "UPDATE outbox SET type = type").unwrap();
     call(&shop, "init").assert_said(4, &CHOICES);
+    call(&shop, "run --drain").assert_said(4, &CHOICES);
+    call(&shop, "check").assert_said(5, &CHOICES);
+    call(&shop, "status").assert_said(10, &CHOICES);
     assert_sent_first_on_request(&shop);
 }
 
@@ -85,7 +92,7 @@ fn they_need_a_decision_if_the_relay_creates_the_slot() {
     let mut shop = migrated();
     write(&shop, 1);
     shop.configure(|config| config.set("source", "create", "true")).unwrap();
-    call(&shop, "run").assert_said(4, &CHOICES);
+    assert_asks_first(&shop, "run");
     assert_sent_first_on_request(&shop);
 }
 
@@ -100,8 +107,7 @@ fn they_stay_unsent_on_request_and_a_new_slot_asks_again() {
 
     call(&shop, "checkpoint forget").assert_success();
     eventually("the drop", || shop.sql(Role::Administrator, "SELECT pg_drop_replication_slot('walpost')").is_ok());
-    call(&shop, "init").assert_said(4, &CHOICES);
-    call(&shop, "run --drain").assert_said(4, &CHOICES);
+    assert_asks_first(&shop, "init");
 }
 
 #[test]
@@ -172,7 +178,7 @@ fn the_migration_lets_the_relay_use_a_closed_schema() {
         .unwrap();
     migrate(&shop, &UP).unwrap();
     write(&shop, 1);
-    call(&shop, "init").assert_said(4, &CHOICES);
+    assert_asks_first(&shop, "init");
     assert_sent_first_on_request(&shop);
 
     shop.sql(Role::Administrator, "REVOKE ALL ON SCHEMA public FROM walpost").unwrap();

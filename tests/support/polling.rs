@@ -21,6 +21,14 @@ impl Polling {
         rig
     }
 
+    /// Like [`ready`](Self::ready), with the table of releases up to 0.8.0, which has no `walpost_id`.
+    pub(crate) fn ordered_by_primary_key(label: &str) -> Self {
+        let rig = Self::ready(label);
+        rig.sql("ALTER TABLE outbox DROP walpost_id");
+        rig.init();
+        rig
+    }
+
     /// Creates a database without tables, and a configuration with these router options.
     pub(crate) fn empty_on(
         postgres: &PostgresEndpoint,

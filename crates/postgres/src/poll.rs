@@ -56,6 +56,7 @@ mod prune;
 mod read;
 pub mod rejected;
 pub mod removals;
+pub(crate) mod search_path;
 pub(crate) mod sql;
 mod sweep;
 pub mod time;
@@ -78,6 +79,7 @@ use walpost_core::rows::Reason;
 use walpost_core::table::description::ColumnDescription;
 
 use crate::admin::inspect::Table;
+use crate::objects::outboxes::has_reference_columns;
 use crate::row_state::StateSql;
 
 /// The column for the other states, if the table's own boolean or time says whether a row is sent.
@@ -151,19 +153,21 @@ pub struct Options {
     pub orders_at_commit: bool,
     /// The user's decision, if there is one.
     pub unsent_deletes: Option<UnsentDeletes>,
-    /// Whether a table's integer `id` takes the place of [`Columns::id`], which is then only the layout's default.
+    /// Whether a table's integer `id` takes the place of [`Columns::id`], which is then only the default.
     pub prefers_integer_id: bool,
 }
 
 impl Options {
-    /// The ID column that walpost adds to a table of another layout than its own.
+    /// The ID column that walpost adds to a table.
     pub const OWN_ID: &str = "walpost_id";
 
-    /// Returns the name of a table's ID column.
+    /// Returns the name of a table's ID column. A table of walpost's layout has an integer `id` as its primary key, which
+    /// serves only if the table lacks walpost's own column.
     #[must_use]
     pub fn id_of(&self, shape: &Table) -> &str {
-        let has_integer_id = shape.kind_of("id").is_some_and(Kind::is_integer);
-        if self.prefers_integer_id && has_integer_id { "id" } else { &self.columns.id }
+        let is_integer = |name| shape.kind_of(name).is_some_and(Kind::is_integer);
+        let has_own_id = is_integer(Self::OWN_ID) && has_reference_columns(shape);
+        if self.prefers_integer_id && is_integer("id") && !has_own_id { "id" } else { &self.columns.id }
     }
 
     /// Adapts the options to a status column that is a boolean or a time. That column then only says whether a
@@ -202,7 +206,7 @@ impl Options {
 impl Default for Options {
     fn default() -> Self {
         let columns = Columns {
-            id: "id".to_owned(),
+            id: Self::OWN_ID.to_owned(),
             status: "status".to_owned(),
             attempt_count: "attempt_count".to_owned(),
             next_attempt_at: "next_attempt_at".to_owned(),
@@ -223,7 +227,7 @@ impl Default for Options {
             ignored_statuses: Vec::new(),
             orders_at_commit: true,
             unsent_deletes: None,
-            prefers_integer_id: false,
+            prefers_integer_id: true,
         }
     }
 }

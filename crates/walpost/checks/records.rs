@@ -12,7 +12,7 @@ use crate::operations::reconfiguring::confirmation;
 use crate::operations::reconfiguring::profile::Profile;
 use crate::operations::reconfiguring::{destination, switch};
 use crate::operations::recovering::backfill;
-use crate::operations::rows::origin;
+use crate::operations::rows::sequences;
 use crate::operations::setting_up::support;
 
 pub(super) async fn tables(context: &Context) -> Checked {
@@ -23,7 +23,7 @@ pub(super) async fn tables(context: &Context) -> Checked {
     let settings = context.expanded().await?;
     let mut findings = support::findings(sql, settings).await?;
     findings.extend(support::outdated_enqueue(sql, &context.configured, settings).await?);
-    findings.extend(origin::sequence_findings(sql).await?);
+    findings.extend(sequences::findings(sql, &context.configured).await?);
     findings.extend(backfill::changed_conditions(sql, settings).await?);
     Ok(findings)
 }

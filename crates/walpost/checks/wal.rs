@@ -185,7 +185,7 @@ pub(super) async fn planned_backfills(context: &Context) -> Checked {
 pub(super) async fn undecided_rows(context: &Context) -> Checked {
     let sql = context.sql().await?;
     if context.user == User::Check && context.inspection().await?.slot.is_none() {
-        return Ok(Vec::from_iter(older_rows::forecast(sql, &context.configured).await));
+        return Ok(Vec::from_iter(older_rows::ahead::announce(sql, &context.configured).await?));
     }
     Ok(Vec::from_iter(older_rows::finding(sql, &context.configured).await?))
 }

@@ -1,10 +1,14 @@
 //! The arguments of `init` and `config sql`.
 
 use clap::Args;
+use walpost_core::codes;
+use walpost_core::problem::Problem;
 use walpost_postgres::admin::publication_change::PublicationChange;
 
 use super::{ConfigFile, dlq};
 use crate::commands::Migration;
+use crate::exit::CommandError;
+use crate::operations::setting_up::neighbours;
 use crate::operations::setting_up::wanted::{Choice, Extras};
 use crate::{commands, config};
 
@@ -21,7 +25,7 @@ pub(super) struct Init {
     ///
     /// The relay publishes nothing until that is decided. After its first start, this applies to added outboxes.
     #[arg(long, value_name = "CHOICE")]
-    #[arg(conflicts_with_all = ["retire", "accept_gap", "accept_discarded", "confirm", "alter_publication"])]
+    #[arg(conflicts_with_all = ["retire", "accept_gap", "accept_discarded", "alter_publication"])]
     older_rows: Option<OlderRows>,
     /// Only let the relay skip this table, which you have removed from the file
     #[arg(long, value_name = "TABLE", conflicts_with_all = SETUP_OPTIONS)]
@@ -33,11 +37,12 @@ pub(super) struct Init {
     #[arg(long, value_name = "TOPIC", conflicts_with_all = SETUP_OPTIONS)]
     #[arg(conflicts_with_all = ["dry_run", "retire", "accept_gap", "alter_publication"])]
     pub(super) accept_discarded: Option<String>,
-    /// Only confirm this change, such as a new destination or added partitions
+    /// Confirm this change, such as a new destination or added partitions
     ///
     /// The relay and `walpost check` name each change that needs a confirmation. Use the relay's new configuration, and
-    /// repeat the option for several changes.
-    #[arg(long, value_name = "NAME", conflicts_with_all = SETUP_OPTIONS)]
+    /// repeat the option for several changes. The command then does nothing else, unless the name is that of a set-up
+    /// which `init` itself has refused.
+    #[arg(long, value_name = "NAME")]
     #[arg(conflicts_with_all = ["dry_run", "retire", "accept_gap", "accept_discarded", "alter_publication"])]
     pub(super) confirm: Vec<String>,
     /// Only change the publication, while the relay keeps running
@@ -104,14 +109,19 @@ impl Init {
         if let Some(topic) = &self.accept_discarded {
             return commands::accept_discarded(settings, topic).await;
         }
-        if !self.confirm.is_empty() {
-            return Box::pin(commands::confirm(settings, &self.confirm)).await;
-        }
         if let Some(change) = self.alter_publication {
             return commands::alter_publication(settings, change.into(), &self.unaffected_slot, self.dry_run).await;
         }
         let extras = Extras { older_rows: self.older_rows.map(Choice::from), ..self.setup.extras() };
-        commands::init(settings, extras, self.dry_run).await
+        if let Some(name) = self.confirm.iter().find(|name| !neighbours::is_name(name)) {
+            if extras.command() != Extras::default().command() {
+                let what =
+                    format!("--confirm {name} only confirms that change, so it cannot be used with other options");
+                return Err(CommandError::usage(Problem::new(codes::USAGE, what).hint("run the two commands in turn")));
+            }
+            return Box::pin(commands::confirm(settings, &self.confirm)).await;
+        }
+        commands::init(settings, Extras { confirmed: self.confirm.clone(), ..extras }, self.dry_run).await
     }
 }
 
@@ -153,7 +163,7 @@ impl Setup {
             with_prune,
             with_enqueue,
             grant_to: self.grant_to.clone(),
-            older_rows: None,
+            ..Extras::default()
         }
     }
 }

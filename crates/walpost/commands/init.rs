@@ -6,6 +6,7 @@ pub(super) mod publication;
 pub(super) mod records;
 mod repair;
 mod summary;
+mod turn;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
@@ -16,7 +17,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::sessions::on_standby;
 use walpost_postgres::client::sql;
 use walpost_postgres::set_up::access::{Access, writers};
-use walpost_postgres::set_up::{Caller, Difference, Plan, script};
+use walpost_postgres::set_up::{Caller, Difference, Plan, Step, script};
 
 use self::summary::Summary;
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -26,7 +27,10 @@ use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::long_reads;
 use crate::operations::reconfiguring::{confirmation, triggers};
+use crate::operations::rows::sequences;
+use crate::operations::setting_up::neighbours::Harms;
 use crate::operations::setting_up::older_rows;
+use crate::operations::setting_up::older_rows::ahead::{self, Joining};
 use crate::operations::setting_up::polled::Polled;
 use crate::operations::setting_up::setup::{Preparation, create_dlq_topic, needs_repair, refuse_foreign_code};
 use crate::operations::setting_up::wanted::{Choice, Extras};
@@ -42,6 +46,7 @@ const NEED_CONFIRMATION: [codes::Code; 2] = [codes::SINK_CHANGE_UNCONFIRMED, cod
 /// The database is unreachable, the role lacks a privilege, or an existing object conflicts with the configuration.
 pub(crate) async fn init(settings: Settings, extras: Extras, is_dry_run: bool) -> Outcome {
     extras.validate(&settings)?;
+    let turn = if is_dry_run { None } else { turn::wait(&settings).await? };
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     sql.require_own_backend("the set-up of WAL mode")?;
     // A standby lacks the primary's slot, which must not be reported as lost.
@@ -58,6 +63,7 @@ pub(crate) async fn init(settings: Settings, extras: Extras, is_dry_run: bool) -
         Ok(Exit::Success)
     };
     long_reads::command(&settings, work).await?;
+    drop(turn);
     if is_dry_run {
         return Ok(Exit::Success);
     }
@@ -102,9 +108,7 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     let mut preparation = Box::pin(checks::review(settings, preparation)).await?;
     preparation.check_obstacles()?;
     if run != Run::Dry && preparation.leave_slot_to_relay() {
-        let added = &preparation.plan.added_tables;
-        let with_rows =
-            Box::pin(older_rows::added::decide(preparation.session(), settings, added, extras.older_rows)).await?;
+        let with_rows = Box::pin(ask(&preparation, settings, extras)).await?;
         announce(&preparation.plan);
         preparation.apply_without_slot().await?;
         Box::pin(settle_added_rows(preparation.session(), settings, &with_rows, extras.older_rows)).await?;
@@ -128,21 +132,31 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
         for table in triggers::unused(preparation.session(), settings).await? {
             say!("{}{};", script::comment("This drops the triggers of poll mode."), table.drop_sql());
         }
+        print_harms(&Harms::of(preparation.session(), settings, &preparation.plan.steps, extras).await?);
         say!("-- dry run: nothing was changed");
         preparation.check_privileges()?;
         return Ok(Progress::Complete);
     }
     preparation.check_privileges()?;
-    let added = &preparation.plan.added_tables;
-    let with_rows =
-        Box::pin(older_rows::added::decide(preparation.session(), settings, added, extras.older_rows)).await?;
+    confirmation::ensure_no_abandoned_dead_letters(preparation.session(), settings).await?;
+    let with_rows = Box::pin(ask(&preparation, settings, extras)).await?;
     problems::print(&adoptions, "warning", output::report_problem);
     repair::say_if_set_up(preparation.session(), settings, &preparation.plan, run).await?;
     announce(&preparation.plan);
     if let Some(created) = create_dlq_topic(settings).await? {
         report!("{created}");
     }
-    let prepared = preparation.apply(settings).await?;
+    let prepared = match preparation.apply(settings).await {
+        Ok(prepared) => prepared,
+        Err(error) => {
+            if let Err(kept) = preparation.drop_new_slot(settings).await {
+                let slot = settings.slot();
+                output::error_line(format!("the slot \"{slot}\" may exist and retain WAL: {}", kept.problem()));
+            }
+            return Err(error.into());
+        }
+    };
+    advance_sequences(preparation.session(), settings).await?;
     drop_triggers(preparation.session(), settings).await?;
     problems::print(&prepared.warnings, "warning", output::report_problem);
     Box::pin(settle_added_rows(preparation.session(), settings, &with_rows, extras.older_rows)).await?;
@@ -155,7 +169,6 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
         Some(position) => report!("stored the first checkpoint at {position} in {}", preparation.store.place()),
         None => report!("the checkpoint is unchanged"),
     }
-    confirmation::ensure_no_abandoned_dead_letters(preparation.session(), settings).await?;
     if let Some(choice) = extras.older_rows {
         for line in Box::pin(older_rows::decide(preparation.session(), settings, choice)).await? {
             report!("{line}");
@@ -163,6 +176,48 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     }
     let refusal = Box::pin(older_rows::refusal(preparation.session(), settings)).await?;
     Ok(refusal.map_or(Progress::Complete, |refusal| Progress::Undecided(Box::new(refusal))))
+}
+
+/// Asks each question of WAL mode before anything changes. Returns the tables that join an existing slot with rows.
+async fn ask(preparation: &Preparation, settings: &Settings, extras: &Extras) -> Result<Vec<TableName>, SetupError> {
+    let sql = preparation.session();
+    let joining = preparation.joining();
+    let with_rows = ahead::ask(sql, settings, joining, extras).await?;
+    refuse_harms(sql, settings, &preparation.plan.steps, extras).await?;
+    // The choice for a new slot is carried out once that exists.
+    if matches!(joining, Joining::All) {
+        return Ok(Vec::new());
+    }
+    if extras.older_rows == Some(Choice::Send) {
+        ahead::request(sql, settings, &with_rows).await?;
+    }
+    Ok(with_rows)
+}
+
+/// Fails if the steps would break another user of the database, and prints the SQL that a replica needs.
+async fn refuse_harms(
+    sql: &sql::Session,
+    settings: &Settings,
+    steps: &[Step],
+    extras: &Extras,
+) -> Result<(), SetupError> {
+    let harms = Harms::of(sql, settings, steps, extras).await?;
+    output::bytes(harms.replica_sql.as_bytes());
+    harms.refuse()
+}
+
+/// Adds them to the script of a dry run.
+fn print_harms(harms: &Harms) {
+    for finding in &harms.findings {
+        say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
+    }
+}
+
+async fn advance_sequences(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    for name in sequences::advance_all(sql, settings).await? {
+        report!("Advanced the sequence {name}, which was behind its table");
+    }
+    Ok(())
 }
 
 /// Carries out the choice for the tables that had rows when they joined the publication.

@@ -18,5 +18,6 @@ pub(crate) mod lineage;
 pub(crate) mod order;
 pub(crate) mod origin;
 pub(crate) mod proof;
+pub(crate) mod sequences;
 pub(crate) mod state;
 pub(crate) mod tables;

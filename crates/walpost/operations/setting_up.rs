@@ -1,5 +1,6 @@
 //! Creates what a relay needs, and finds its tables.
 
+pub(crate) mod neighbours;
 pub(crate) mod older_rows;
 pub(crate) mod patterns;
 pub(crate) mod polled;

@@ -5,11 +5,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use walpost_core::problem::lasting::log_finding;
 use walpost_postgres::client::sql;
-use walpost_postgres::set_up::{self, Caller};
+use walpost_postgres::set_up::{Caller, turn};
 
 use crate::checks;
 use crate::config::Settings;
 use crate::operations::error::SetupError;
+use crate::operations::setting_up::neighbours::Harms;
 use crate::operations::setting_up::older_rows;
 use crate::operations::setting_up::setup::{Preparation, STATEMENT_TIMEOUT, create_prepared, needs_repair};
 use crate::operations::setting_up::wanted::Extras;
@@ -31,7 +32,10 @@ pub(crate) async fn create(settings: &Settings) -> Result<(), SetupError> {
     if !preparation.plan.steps.is_empty() {
         preparation = Box::pin(checks::review(settings, preparation)).await?;
     }
-    Box::pin(older_rows::added::decide(preparation.session(), settings, &preparation.plan.added_tables, None)).await?;
+    preparation.check_obstacles()?;
+    let extras = Extras::default();
+    Box::pin(older_rows::ahead::ask(preparation.session(), settings, preparation.joining(), &extras)).await?;
+    Harms::of(preparation.session(), settings, &preparation.plan.steps, &extras).await?.refuse()?;
     // Without a plan, the start takes over the slot, and logs the same.
     if !preparation.plan.is_empty() {
         for warning in preparation.adoption_warnings(settings).await? {
@@ -44,7 +48,7 @@ pub(crate) async fn create(settings: &Settings) -> Result<(), SetupError> {
 /// Lets instances that start together set up one after the other. If that fails, the setup itself reports the cause.
 async fn wait_for_other_instance(sql: &sql::Session, settings: &Settings) {
     let deadline = Instant::now() + OTHER_INSTANCE_LIMIT;
-    while matches!(set_up::is_under_way(sql, settings.slot()).await, Ok(true)) && Instant::now() < deadline {
+    while matches!(turn::is_under_way(sql, settings.slot()).await, Ok(true)) && Instant::now() < deadline {
         sleep(OTHER_INSTANCE_PAUSE).await;
     }
 }

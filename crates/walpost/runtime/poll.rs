@@ -35,7 +35,7 @@ use crate::backends::sink::SelectedSink;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
 use crate::operations::reconfiguring::{confirmation, switch};
-use crate::operations::rows::origin;
+use crate::operations::rows::sequences;
 use crate::operations::setting_up::polled::Polled;
 use crate::runtime::signals::{Stop, until_stop};
 use crate::runtime::table_session::seed;
@@ -119,7 +119,7 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             if let Err(refusal) = confirmation::adopt(&sql, polled.settings, None).await? {
                 return Err(CommandError::refusal(&refusal).into());
             }
-            origin::advance_sequences(&sql).await?;
+            sequences::advance_all(&sql, polled.settings).await?;
             let reasons = table.retry_reasons(&sql).await?;
             let mut problems = reasons.iter().map(|reason| polled.retry_problem(reason));
             let outage = problems.find(|problem| OUTAGES.contains(&problem.code));

@@ -57,7 +57,7 @@ section! {
     STOPPED_WITH_DEAD_LETTERS = "stopped_with_dead_letters":
         "The relay has stopped with open dead letters. No other relay or connector publishes them.";
     SEQUENCE_BEHIND = "sequence_behind" (Lasting):
-        "A sequence of walpost is behind its table. Run the `setval` statement of the message.";
+        "A sequence of walpost is behind its table. Run the hint's command as the table's owner.";
     DLQ_ORPHANED_NAME = "dlq_orphaned_name": "Open dead letters belong to the relay's previous name.";
     DLQ_ORPHANED_STORE = "dlq_orphaned_store": "Open dead letters are in a store that is no longer configured.";
     DLQ_FORMAT_NEWER = "dlq_format_newer": "A newer walpost wrote the dead letter.";

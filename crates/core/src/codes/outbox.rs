@@ -36,6 +36,12 @@ section! {
         "`walpost.json_text` does not exist. Run `walpost init`.";
     WAITING_FOR_WRITERS = "waiting_for_writers" (Passing):
         "`init` waits for open transactions that write to an outbox.";
+    INIT_WAITING = "init_waiting": "`init` waits until another set-up of this database has ended.";
+    INIT_BREAKS_REPLICA = "init_breaks_replica":
+        "New tables or columns would stop a logical replica. [Prepare it, and confirm](database-details.md#what-init-can-break).";
+    INIT_BREAKS_WHOLE_ROWS = "init_breaks_whole_rows":
+        "New columns could break SQL that copies whole rows of the outbox. \
+         [Correct it, and confirm](database-details.md#what-init-can-break).";
     WRITERS_TIMEOUT = "writers_timeout":
         "Transactions that write to an outbox did not end in time. End them and try again.";
     ROWS_BEFORE_SLOT = "rows_before_slot" (Lasting):

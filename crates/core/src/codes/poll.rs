@@ -88,7 +88,10 @@ section! {
          `walpost init`.";
     POLL_TRIGGERS_OMITTED = "poll_triggers_omitted" (Lasting):
         "The table lacks [a trigger](polling-details.md#the-triggers) that keeps the commit order or protects unsent \
-         rows. Run `walpost init` as its owner, or follow the hint.";
+         rows, or has an outdated one. Run `walpost init` as its owner, or follow the hint.";
+    POLL_TRIGGER_DEFERRED = "poll_trigger_deferred":
+        "`init` has added [a deferred trigger](polling-details.md#commit-order). A transaction that inserts an event \
+         and then alters the table needs `SET CONSTRAINTS ALL IMMEDIATE` in between.";
     POLL_TRIGGERS_UNUSED = "poll_triggers_unused" (Lasting):
         "A table has a trigger that the settings turn off, or is no longer polled. Run the hint's command as its owner.";
     POLL_ROWS_CASCADE = "poll_rows_cascade" (Lasting):

@@ -31,6 +31,10 @@ pub struct OtherReader {
     pub slot: String,
     /// Whether its running stream names the publication. The server stores nothing about a stopped one.
     pub is_reading: bool,
+    /// The `application_name` of its running stream.
+    pub application: Option<String>,
+    /// Whether the stream was started as PostgreSQL's subscribers do it. `None` unless it [is reading](Self::is_reading).
+    pub uses_subscribers_command: Option<bool>,
 }
 
 impl PublicationChange {
@@ -111,7 +115,9 @@ pub async fn other_readers(session: &Session, own: &SlotName, publication: &str)
         );
     }
     let query = format!(
-        r#"SELECT slot_name::text AS slot, ($2::text = ANY (names)) IS TRUE AS is_reading
+        r#"SELECT slot_name::text AS slot, ($2::text = ANY (names)) IS TRUE AS is_reading,
+                  application_name AS application,
+                  CASE WHEN names IS NOT NULL THEN query ~ $$\(proto_version '.* publication_names '"$$ END AS as_subscriber
            FROM pg_replication_slots LEFT JOIN pg_stat_activity ON pid = active_pid,
                 regexp_split_to_array(replace(substring(query FROM $$publication_names"? '([^']*)'$$), '"', ''), ' *, *') AS names
            WHERE database = current_database() AND plugin = 'pgoutput'
@@ -119,8 +125,14 @@ pub async fn other_readers(session: &Session, own: &SlotName, publication: &str)
              AND ($2::text = ANY (names)) IS NOT FALSE AND slot_name::text NOT IN ({relays})
            ORDER BY 1"#
     );
-    let rows = session.query(&query, &[&own.as_str(), &publication]).await?;
-    rows.iter()
-        .map(|row| Ok(OtherReader { slot: field(row, "slot")?, is_reading: field(row, "is_reading")? }))
-        .collect()
+    let mut readers = Vec::new();
+    for row in session.query(&query, &[&own.as_str(), &publication]).await? {
+        readers.push(OtherReader {
+            slot: field(&row, "slot")?,
+            is_reading: field(&row, "is_reading")?,
+            application: field(&row, "application")?,
+            uses_subscribers_command: field(&row, "as_subscriber")?,
+        });
+    }
+    Ok(readers)
 }

@@ -1,7 +1,9 @@
 //! The outbox tables that `--with-outbox` creates.
 
+use sha2::{Digest as _, Sha256};
 use walpost_core::table::TableName;
 
+use crate::admin::inspect::Table;
 use crate::client::identifier::quote_table;
 
 /// The table with Debezium's columns.
@@ -36,6 +38,28 @@ pub const REFERENCE_COLUMNS: [&str; 11] = [
     "causation_id",
     "occurred_at",
 ];
+
+/// Shortens the table's name so that PostgreSQL, which keeps 63 bytes, does not cut the suffix off.
+pub(crate) fn name_with(table: &TableName, suffix: &str) -> String {
+    let name = &table.table;
+    format!("{}{suffix}", &name[..name.floor_char_boundary(63 - suffix.len())])
+}
+
+/// Returns the first eight hex digits of a text's SHA-256 hash, which keep the names of objects apart.
+pub(crate) fn short_hash(text: &str) -> String {
+    let hash = Sha256::digest(text);
+    format!("{:08x}", u32::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()))
+}
+
+/// Returns the name that PostgreSQL gives the sequence of the column `walpost_id`.
+pub(crate) fn id_sequence(table: &TableName) -> TableName {
+    TableName { schema: table.schema.clone(), table: name_with(table, "_walpost_id_seq") }
+}
+
+/// Returns whether a table has all columns of walpost's layout.
+pub(crate) fn has_reference_columns(shape: &Table) -> bool {
+    REFERENCE_COLUMNS.into_iter().all(|name| shape.kind_of(name).is_some())
+}
 
 /// Returns a migration for another table than `public.outbox`.
 pub(crate) fn for_table(migration: &str, table: &TableName) -> String {

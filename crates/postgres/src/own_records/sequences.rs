@@ -1,60 +1,145 @@
 //! Finds the sequences that can fall behind: those of walpost's own tables, and those that number events.
 //!
-//! Logical replication copies rows but no sequences. A new dead letter would then sort before the older ones of its key.
+//! Logical replication copies rows but no sequences. A new dead letter would then sort before the older ones of its key,
+//! and an insert into a polled table would violate the index on its ID.
 
-use crate::client::error::Error;
-use crate::client::identifier::quote_literal;
-use crate::client::sql::{Session, field};
+use std::sync::LazyLock;
+
 use futures_util::future::try_join_all;
 use tokio_postgres::Row;
 use walpost_core::table::TableName;
 
-const SEQUENCES: &str = "
-SELECT seqrelid::regclass::text AS sequence, refobjid::regclass::text AS owning_table,
-       has_sequence_privilege(seqrelid, 'SELECT') AND has_table_privilege(refobjid, 'SELECT')
-           AND has_schema_privilege(relnamespace, 'USAGE') AS is_readable,
-       has_sequence_privilege(seqrelid, 'UPDATE') AS is_writable, pg_has_role(relowner, 'USAGE') AS is_owned
-FROM pg_sequence
-JOIN pg_depend ON classid = 'pg_class'::regclass AND objid = seqrelid AND deptype = 'i'
-JOIN pg_class ON pg_class.oid = refobjid
-JOIN pg_namespace ON pg_namespace.oid = relnamespace
-WHERE nspname = 'walpost' AND relname IN ('dead_letter', 'history', 'coverage_range')";
+use crate::client::error::Error;
+use crate::client::identifier::quote_literal;
+use crate::client::sql::{Session, field};
+use crate::objects::outboxes::{ID_INDEX, REFERENCE_COLUMNS};
 
-/// A sequence whose next value its table may already have.
+const OF_OWN_TABLES: &str = "
+SELECT oid FROM pg_class
+WHERE relnamespace = to_regnamespace('walpost') AND relname IN ('dead_letter', 'history', 'coverage_range')";
+
+const NAMED_TABLES: &str = "
+SELECT pg_class.oid FROM unnest($1::text[], $2::text[]) AS wanted (schema, name)
+JOIN pg_namespace ON nspname = wanted.schema::name
+JOIN pg_class ON relnamespace = pg_namespace.oid AND relname = wanted.name::name";
+
+/// Returns a query for the sequences that fill a column of some tables. `tables` lists their OIDs.
+fn of_tables(tables: &str) -> String {
+    format!(
+        "SELECT seqrelid AS oid, seqrelid::regclass::text AS sequence, refobjid AS table_id,
+             refobjid::regclass::text AS owning_table, quote_ident(attname) AS id, attidentity <> '' AS is_identity,
+             EXISTS (SELECT FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
+                     WHERE indrelid = refobjid AND indkey[0] = attnum AND right(index.relname, {length}) = '{ID_INDEX}')
+                 AS is_own_id,
+             has_schema_privilege(relnamespace, 'USAGE') AS may_use_schema,
+             has_sequence_privilege(seqrelid, 'SELECT') AND has_table_privilege(refobjid, 'SELECT') AS may_read,
+             has_sequence_privilege(seqrelid, 'UPDATE') AS is_writable, pg_has_role(relowner, 'USAGE') AS is_owned
+         FROM pg_class
+         JOIN pg_depend ON (refclassid, refobjid) = (pg_class.tableoid, pg_class.oid) AND classid = refclassid
+         JOIN pg_sequence ON seqrelid = objid AND seqincrement > 0
+         JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
+         WHERE pg_class.oid = ANY (ARRAY({tables}))",
+        length = ID_INDEX.len()
+    )
+}
+
+/// Returns a query for the sequences that walpost has added to some outboxes: that of the column with walpost's index on
+/// the ID, and that of the primary key in walpost's layout. `outboxes` lists their OIDs.
+pub(crate) fn of_outboxes(outboxes: &str) -> String {
+    format!(
+        "SELECT * FROM ({}) AS sequences WHERE is_own_id OR id = 'id' AND is_identity
+             AND ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = table_id) @> ARRAY[{}]",
+        of_tables(outboxes),
+        REFERENCE_COLUMNS.map(quote_literal).join(", ")
+    )
+}
+
+/// What a sequence numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// The entries of one of walpost's own tables.
+    OwnTable,
+    /// The ID column that walpost has added to an outbox.
+    OwnId,
+    /// The primary key of walpost's layout. The application may choose those values itself.
+    PrimaryKey,
+}
+
+/// A sequence that walpost has created.
 #[derive(Debug, Clone)]
-pub struct Behind {
+pub struct Sequence {
     /// Its qualified name.
     pub name: String,
-    /// The statement that advances it.
-    pub statement: String,
-    /// Whether the role may run that statement.
-    pub may_advance: bool,
+    /// What it numbers.
+    pub purpose: Purpose,
+    /// Where it is, compared with its table.
+    pub position: Position,
 }
 
-/// Returns the sequences that are behind, among those that the role may read.
-pub async fn behind(session: &Session) -> Result<Vec<Behind>, Error> {
-    let sequences = session.query_fact(SEQUENCES, &[]).await?;
-    let found = try_join_all(sequences.iter().map(|row| if_behind(session, row))).await?;
-    Ok(found.into_iter().flatten().collect())
+/// Where a sequence is, compared with its table.
+#[derive(Debug, Clone)]
+pub enum Position {
+    /// Its next value is new.
+    Ahead,
+    /// The table may already have its next value.
+    Behind {
+        /// The statement that advances it.
+        statement: String,
+        /// Whether the role may run that statement.
+        may_advance: bool,
+    },
+    /// The role may not read the sequence or the table.
+    Unknown,
 }
 
-async fn if_behind(session: &Session, sequence: &Row) -> Result<Option<Behind>, Error> {
-    if !field::<bool>(sequence, "is_readable")? {
-        return Ok(None);
+/// Returns the sequences of walpost's own tables, and those that it has added to these outboxes.
+pub async fn all(session: &Session, outboxes: &[&TableName]) -> Result<Vec<Sequence>, Error> {
+    static QUERY: LazyLock<String> = LazyLock::new(|| {
+        format!(
+            "SELECT *, true AS is_own_table FROM ({}) AS own UNION ALL SELECT *, false FROM ({}) AS added",
+            of_tables(OF_OWN_TABLES),
+            of_outboxes(NAMED_TABLES)
+        )
+    });
+    let schemas: Vec<&str> = outboxes.iter().map(|name| name.schema.as_str()).collect();
+    let names: Vec<&str> = outboxes.iter().map(|name| name.table.as_str()).collect();
+    let rows = session.query_fact(&QUERY, &[&schemas, &names]).await?;
+    try_join_all(rows.iter().map(|row| read(session, row))).await
+}
+
+async fn read(session: &Session, row: &Row) -> Result<Sequence, Error> {
+    let name: String = field(row, "sequence")?;
+    let purpose = if field(row, "is_own_table")? {
+        Purpose::OwnTable
+    } else if field(row, "is_own_id")? {
+        Purpose::OwnId
+    } else {
+        Purpose::PrimaryKey
+    };
+    if !(field(row, "may_use_schema")? && field(row, "may_read")?) {
+        return Ok(Sequence { name, purpose, position: Position::Unknown });
     }
-    let name: String = field(sequence, "sequence")?;
-    let table: &str = field(sequence, "owning_table")?;
+    let table: &str = field(row, "owning_table")?;
+    let id: &str = field(row, "id")?;
     // The sequence is read after the snapshot is taken, so it is never behind a row that it has numbered.
-    let query =
-        format!("SELECT max(id) FROM {table} HAVING max(id) > (SELECT last_value - (NOT is_called)::int FROM {name})");
-    let Some(highest) = session.query_values::<i64>(&query, &[]).await?.pop() else { return Ok(None) };
-    let statement = format!("SELECT setval({}, {highest})", quote_literal(&name));
-    Ok(Some(Behind { name, statement, may_advance: field(sequence, "is_writable")? }))
+    let query = format!(
+        "SELECT max({id})::int8 FROM {table} HAVING max({id}) > (SELECT last_value - (NOT is_called)::int FROM {name})"
+    );
+    let position = match session.query_values::<i64>(&query, &[]).await?.pop() {
+        None => Position::Ahead,
+        Some(highest) => {
+            // Writers may have passed that number by the time the statement runs.
+            let statement =
+                format!("SELECT setval({}, greatest({highest}, last_value)) FROM {name}", quote_literal(&name));
+            Position::Behind { statement, may_advance: field(row, "is_writable")? }
+        }
+    };
+    Ok(Sequence { name, purpose, position })
 }
 
 /// Returns whether the role owns all of these sequences.
 pub(crate) async fn are_owned(session: &Session) -> Result<bool, Error> {
-    let query = format!("SELECT coalesce(bool_and(is_owned), false) FROM ({SEQUENCES}) AS sequences");
+    let query = format!("SELECT coalesce(bool_and(is_owned), false) FROM ({}) AS sequences", of_tables(OF_OWN_TABLES));
     session.query_value(&query, &[]).await
 }
 

@@ -7,6 +7,7 @@ use walpost_core::problem::hint::Hint;
 use walpost_core::table::TableName;
 
 use super::sql::{Sql, with_partitions};
+use super::triggers::order::KEEP_IDS;
 use super::{PolledTable, UnsentDeletes, indexes};
 use crate::admin::inspect;
 use crate::admin::sessions::on_standby;
@@ -88,12 +89,11 @@ async fn operating_hazards(session: &Session, table: &PolledTable, subject: &str
             "{former} has the outbox's indexes and unsent rows, but no relay has polled it; it may be a renamed outbox \
              or a detached partition"
         );
-        findings.push(Finding::warning(
-            codes::POLL_ROWS_LEFT_BEHIND,
-            subject,
-            message,
-            "move its unsent rows to the outbox, or run a relay for it",
-        ));
+        // Otherwise the trigger would put them behind the newer events of their keys.
+        let hint =
+            Hint::new("run a relay for it, or move its unsent rows to the outbox in a transaction that begins with: ")
+                .sql(format!("SET LOCAL {KEEP_IDS} = on"));
+        findings.push(Finding::warning(codes::POLL_ROWS_LEFT_BEHIND, subject, message, hint));
     }
 
     if has_undated_schedule(session, table).await? {

@@ -64,7 +64,9 @@ async fn problem(session: &Session, table: &PolledTable) -> Result<Option<(Strin
     if field(row, "is_cached")? {
         return Ok(Some((format!("the sequence {sequence} caches values"), alter("CACHE 1"))));
     }
-    if field(row, "is_readable")?
+    // Another check reports walpost's own sequence.
+    if name != Options::OWN_ID
+        && field(row, "is_readable")?
         && let Some(row) = highest_id_ahead_of(session, table, &sequence).await?
         && !restarts_after(session, &sequence, row.number(0)?).await?
     {

@@ -11,6 +11,7 @@ use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
+use super::search_path::dependent_functions;
 use super::time::TimeColumn;
 use super::triggers::Trigger;
 use super::unroutable::UnroutableSql;
@@ -69,7 +70,7 @@ pub(crate) struct Sql {
     /// The assignments that mark a row as sent, and those that make it pending.
     pub(super) set_sent: String,
     pub(super) set_pending: String,
-    /// A statement that gives the table's triggers the usual search path. It returns no row.
+    /// A statement that gives the table's own code the usual search path. It returns no row.
     pub(super) prepare_triggers: String,
     /// The predicates of the three indexes.
     pub(crate) is_ready: String,
@@ -316,20 +317,24 @@ impl State {
     }
 }
 
-/// Returns a statement that resets `search_path` for the transaction, if the table has a trigger. Without one, the path
-/// stays `pg_catalog`, so that no other schema can replace a function of walpost's statements.
+/// Returns a statement that resets `search_path` for the transaction, if an update runs the application's code: a trigger,
+/// or a function in a constraint or an index. Otherwise the path stays `pg_catalog`, so that no other schema can replace a
+/// function of walpost's statements.
 pub(crate) fn prepare_triggers(table: &TableName, shape: Option<&Table>) -> String {
     let tables = match shape.is_some_and(|shape| shape.kind == 'p') {
         true => with_partitions(table),
-        false => format!("{}::regclass", quote_literal(&quote_table(table))),
+        false => format!("SELECT {}::regclass::oid", quote_literal(&quote_table(table))),
     };
     format!(
-        "SELECT FROM (
-             SELECT set_config('search_path', NULL, true) AS path FROM pg_trigger
-             WHERE tgrelid IN ({tables}) AND NOT tgisinternal
-                 AND tgname NOT IN ({}) LIMIT 1) AS reset
+        "WITH walpost_tables AS MATERIALIZED ({tables})
+         SELECT FROM (
+             SELECT set_config('search_path', NULL, true) AS path
+             WHERE EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (ARRAY(TABLE walpost_tables))
+                           AND NOT tgisinternal AND tgname NOT IN ({names}))
+                 OR EXISTS ({functions})) AS reset
          WHERE path IS NULL",
-        Trigger::names()
+        names = Trigger::names(),
+        functions = dependent_functions("TABLE walpost_tables"),
     )
 }
 

@@ -1,7 +1,8 @@
 //! Defines the triggers of a polled table. They run inside the application's transactions.
 //!
 //! - `walpost_order` gives a row a new ID at the commit, if a higher one of its key may have committed first. A writer
-//!   holds its locks until after that, so writers that conflict on any lock get a key's IDs in commit order.
+//!   holds its locks until after that, so writers that conflict on any lock get a key's IDs in commit order. [`order`]
+//!   explains how.
 //! - `walpost_deleted` refuses the `DELETE` of an unsent row.
 //! - `walpost_truncated` counts the unsent rows that a `TRUNCATE` removes, in its own comment.
 //!
@@ -13,9 +14,11 @@
 //! - **Write to none of the relay's tables, and read one only if its owner is trusted.** After the short migration, the
 //!   relay's role owns them.
 //! - **Name no column in a trigger's `WHEN`**, because PostgreSQL would then refuse to change or drop that column.
-//! - **Use no `%`, `?` or `$`**, which migration tools take for placeholders.
+//! - **Use no `%`, `?` or `$`**, which migration tools take for placeholders. Only the function of a partitioned table
+//!   has parameters, and no migration contains that one.
 
-use sha2::{Digest as _, Sha256};
+pub(crate) mod order;
+
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::router::json_field::Source;
@@ -26,12 +29,10 @@ use super::Options;
 use super::sql::Sql;
 use crate::admin::inspect::Table;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::objects::outboxes::{has_reference_columns, short_hash};
 
 /// The setting with which a session may remove unsent rows.
 pub(crate) const DELETE_UNSENT: &str = "walpost.delete_unsent";
-
-/// The distance from a row's ID to the highest one, from which a transaction searches only once for all its rows.
-const MANY_IDS: u32 = 200;
 
 /// One of the triggers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,10 +69,12 @@ impl Trigger {
     pub(crate) fn create(self, table: &TableName) -> String {
         let name = self.name();
         let function = self.function().name(table);
+        let counts_row = order::condition(table);
         let table = quote_table(table);
         let trigger = match self {
             Self::Order => format!(
-                "CREATE CONSTRAINT TRIGGER {name} AFTER INSERT ON {table} DEFERRABLE INITIALLY DEFERRED FOR EACH ROW"
+                "CREATE CONSTRAINT TRIGGER {name} AFTER INSERT ON {table} DEFERRABLE INITIALLY DEFERRED FOR EACH ROW
+    WHEN ({counts_row})"
             ),
             // Instances of 0.7.0 run beside this trigger in a rolling update, and only their planner settings identify
             // their deletes. A role that is tuned for index scans has the first two settings, so all three must match.
@@ -111,11 +114,10 @@ impl Function {
 
     /// Returns its name in the schema `walpost`.
     pub(crate) fn name(self, table: &TableName) -> String {
-        let hash = Sha256::digest(quote_table(table));
-        let hash = u32::from_be_bytes(hash.first_chunk().copied().unwrap_or_default());
+        let hash = short_hash(&quote_table(table));
         match self {
-            Self::Order => format!("keep_order_{hash:08x}"),
-            Self::Removal => format!("keep_unsent_{hash:08x}"),
+            Self::Order => format!("keep_order_{hash}"),
+            Self::Removal => format!("keep_unsent_{hash}"),
         }
     }
 
@@ -123,9 +125,7 @@ impl Function {
     pub(crate) fn definition(self, table: &TableName, quoted_body: &str) -> String {
         let name = self.name(table);
         let settings = match self {
-            // The timeout ends before PostgreSQL looks for a deadlock. A sequential scan would make serializable
-            // transactions conflict.
-            Self::Order => "SET lock_timeout = '100ms' SET enable_seqscan = off SET jit = off",
+            Self::Order => order::SETTINGS,
             Self::Removal => "SET TimeZone = 'UTC'",
         };
         format!(
@@ -154,24 +154,24 @@ pub(crate) struct Bodies {
     /// The quoted name of the key's column, unless the key is part of a JSON value.
     key: Option<String>,
     sql: Sql,
-    /// The columns by which the planner can find a row's partition. `None` if the table is not partitioned.
-    partition_key: Option<Vec<String>>,
+    /// Whether the application may refer to a row by its ID.
+    is_application_key: bool,
+    /// The quoted schemas that the functions in the table's constraints and indexes may need in their search path.
+    schemas: Vec<String>,
 }
 
 impl Bodies {
     /// `shape` is `None` for a table that walpost creates.
-    pub(crate) fn new(outbox: &Outbox, options: &Options, shape: Option<&Table>, partition_key: Vec<String>) -> Self {
+    pub(crate) fn new(outbox: &Outbox, options: &Options, shape: Option<&Table>, schemas: Vec<String>) -> Self {
         let key = match outbox.router.source(&outbox.router.mapping().key_column) {
             Source::Column(name) => Some(quote_identifier(name)),
             _ => None,
         };
-        Self {
-            table: outbox.table.clone(),
-            id: options.columns.id.clone(),
-            key,
-            sql: Sql::new(outbox, options, shape),
-            partition_key: shape.is_some_and(|shape| shape.kind == 'p').then_some(partition_key),
-        }
+        let id = options.columns.id.clone();
+        let is_key_of_layout = id == "id" && shape.is_none_or(has_reference_columns);
+        let is_application_key = is_key_of_layout || shape.is_some_and(|shape| shape.identity.contains(&id));
+        let sql = Sql::new(outbox, options, shape);
+        Self { table: outbox.table.clone(), id, key, sql, is_application_key, schemas }
     }
 
     pub(crate) fn of(&self, function: Function, since: Since) -> String {
@@ -183,130 +183,30 @@ impl Bodies {
 
     /// Returns whether a stored body is one of these. A migration tool may have changed its white space.
     pub(crate) fn includes(&self, function: Function, stored: &str) -> bool {
-        let without_spaces = |text: &str| text.split_whitespace().collect::<String>();
-        let stored = without_spaces(stored);
-        [Since::Creation, Since::FirstPoll].iter().any(|since| without_spaces(&self.of(function, *since)) == stored)
+        self.without_spaces(function).contains(&without_spaces(stored))
+    }
+
+    /// Returns the same test as an SQL condition on `prosrc`.
+    pub(crate) fn includes_sql(&self, function: Function) -> String {
+        let hashes = self.without_spaces(function).map(|body| quote_literal(&short_hash(&body)));
+        let stored = "convert_to(regexp_replace(prosrc, '[[:space:]]', '', 'g'), 'UTF8')";
+        format!("left(encode(sha256({stored}), 'hex'), 8) IN ({})", hashes.join(", "))
+    }
+
+    fn without_spaces(&self, function: Function) -> [String; 2] {
+        [Since::Creation, Since::FirstPoll].map(|since| without_spaces(&self.of(function, since)))
     }
 
     /// Returns the statement that ends a function on another table, or on one whose owner lacks the function's
     /// privileges. `to_regclass` would need a privilege on the schema.
     fn leave_other_tables(&self) -> String {
-        let is_fired = match self.partition_key {
-            Some(_) => "oid IN (SELECT pg_partition_ancestors(TG_RELID))",
-            None => "oid = TG_RELID",
-        };
+        let is_fired =
+            if self.sql.is_partitioned { "oid IN (SELECT pg_partition_ancestors(TG_RELID))" } else { "oid = TG_RELID" };
         format!(
-            "PERFORM FROM pg_class WHERE relname = {} AND relnamespace = to_regnamespace({})
-        AND {is_fired} AND pg_has_role(relowner, current_user, 'USAGE');
-    IF NOT FOUND THEN RETURN NULL; END IF",
+            "IF NOT EXISTS (SELECT FROM pg_class WHERE relname = {} AND relnamespace = to_regnamespace({})
+        AND {is_fired} AND pg_has_role(relowner, current_user, 'USAGE')) THEN RETURN NULL; END IF",
             quote_literal(&self.table.table),
             quote_literal(&quote_identifier(&self.table.schema))
-        )
-    }
-
-    /// A row keeps its ID if no higher one has been drawn, or if no other transaction has committed one with its key.
-    /// Only `READ COMMITTED` can see the latter. A search through many IDs ignores the key, so that it holds for all
-    /// later rows of the transaction.
-    ///
-    /// Otherwise one statement renumbers the row and all later rows of its transaction. They thus keep their order if
-    /// that statement fails, or if `COPY` fires the triggers partition by partition. A setting with the function's name
-    /// has the range of IDs that need no further work.
-    ///
-    /// Two cases update only the row itself, by `ctid`. An index lookup would make serializable transactions conflict.
-    /// It would also lock every partition, which the last row of a transaction does not need.
-    ///
-    /// A deferred foreign key to the ID would fail the commit, so the function looks for one that is newer than itself.
-    fn order(&self) -> String {
-        let Sql { table, columns, .. } = &self.sql;
-        let id = &columns.id;
-        let setting = quote_literal(&format!("walpost.{}", Function::Order.name(&self.table)));
-        let is_far = format!("walpost_last - NEW.{id} >= {MANY_IDS}");
-        // `NEW` may have an outdated key if the row was updated. `IS TRUE` keeps the planner from an index on the key.
-        let is_rival = match &self.key {
-            Some(key) => format!(
-                "({is_far} OR {key}::text = NEW.{key}::text
-                OR NOT EXISTS (SELECT FROM {table} WHERE ctid = NEW.ctid)) IS TRUE"
-            ),
-            None => "true".to_owned(),
-        };
-        let mut is_alone = "current_setting('transaction_isolation') = 'serializable'".to_owned();
-        if self.partition_key.is_some() {
-            is_alone += &format!(" OR NEW.{id} = currval(walpost_sequence)");
-        }
-        format!(
-            "
-DECLARE walpost_sequence regclass; walpost_last int8; walpost_alone boolean; walpost_row tid; walpost_xid int8; BEGIN
-    {leave_other_tables};
-    walpost_sequence := pg_get_serial_sequence({name}, {column});
-    walpost_last := coalesce(pg_sequence_last_value(walpost_sequence), 0);
-    IF NEW.{id} >= walpost_last THEN RETURN NULL; END IF;
-    IF NEW.{id}::int8 <@ nullif(current_setting({setting}, true), '')::int8range THEN RETURN NULL; END IF;
-    walpost_alone := {is_alone};
-    IF NOT walpost_alone AND current_setting('transaction_isolation') = 'read committed' THEN
-        PERFORM FROM {table} WHERE {id} > NEW.{id} AND xmin <> NEW.xmin
-            AND {is_rival} LIMIT 1;
-        IF NOT FOUND THEN
-            IF {is_far} THEN
-                PERFORM set_config({setting}, int8range(NEW.{id}, walpost_last, '[]')::text, true);
-            END IF;
-            RETURN NULL;
-        END IF;
-    END IF;
-    PERFORM FROM pg_trigger JOIN pg_constraint ON pg_constraint.oid = tgconstraint
-        JOIN pg_attribute ON attrelid = confrelid AND attnum = ANY (confkey)
-    WHERE tgrelid = TG_RELID AND confrelid = TG_RELID AND attname = {column};
-    IF FOUND THEN RETURN NULL; END IF;
-    IF walpost_alone THEN
-        {renumber_row};
-        RETURN NULL;
-    END IF;
-    {renumber_later_rows};
-    PERFORM set_config({setting}, int8range(NEW.{id}, walpost_last, '[]')::text, true);
-    RETURN NULL;
-EXCEPTION WHEN serialization_failure THEN RAISE; WHEN OTHERS THEN
-    PERFORM set_config({setting}, '(,)', true);
-    RAISE WARNING USING MESSAGE = 'walpost cannot order the events of this commit', DETAIL = SQLERRM;
-    RETURN NULL;
-END",
-            leave_other_tables = self.leave_other_tables(),
-            renumber_row = self.renumber_row(),
-            renumber_later_rows = self.renumber_later_rows(),
-            name = quote_literal(&quote_table(&self.table)),
-            column = quote_literal(&self.id),
-        )
-    }
-
-    /// `currtid2` finds a row that the transaction has updated. `DEFAULT` is NULL in a partition that was attached.
-    fn renumber_row(&self) -> String {
-        let Sql { table, columns, .. } = &self.sql;
-        let id = &columns.id;
-        let update = format!("UPDATE {table} SET {id} = nextval(walpost_sequence)");
-        let mut statements = format!(
-            "walpost_row := currtid2(TG_RELID::regclass::text, NEW.ctid);
-        {update} WHERE ctid = walpost_row"
-        );
-        if let Some(key) = &self.partition_key {
-            statements += " AND tableoid = TG_RELID";
-            for column in key.iter().map(|name| quote_identifier(name)) {
-                statements += &format!(" AND {column} = NEW.{column}");
-            }
-            // The transaction may have changed the row's partition key.
-            statements += &format!(";\n        IF NOT FOUND THEN {update} WHERE {id} = NEW.{id}; END IF");
-        }
-        statements
-    }
-
-    /// A visible row whose transaction is still in progress belongs to this one, or to one of its savepoints.
-    fn renumber_later_rows(&self) -> String {
-        let Sql { table, columns, .. } = &self.sql;
-        let id = &columns.id;
-        format!(
-            "walpost_xid := pg_current_xact_id()::text;
-    WITH walpost_own AS MATERIALIZED (
-        SELECT walpost_old, nextval(walpost_sequence) AS walpost_new
-        FROM (SELECT {id} AS walpost_old FROM {table} WHERE {id} >= NEW.{id} AND 'in progress' = pg_xact_status(
-            (walpost_xid + (xmin::text::int8 - walpost_xid)::bit(32)::int4)::text::xid8) ORDER BY 1) AS walpost_sorted)
-    UPDATE {table} SET {id} = walpost_new FROM walpost_own WHERE {id} = walpost_old AND {id} >= NEW.{id}"
         )
     }
 
@@ -379,4 +279,8 @@ END",
             quote_literal(&format!("table {}", self.table))
         )
     }
+}
+
+fn without_spaces(text: &str) -> String {
+    text.split_whitespace().collect()
 }

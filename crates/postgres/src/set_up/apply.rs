@@ -6,7 +6,6 @@ use super::step::Execution;
 use super::{Plan, WalSource};
 use crate::admin::inspect;
 use crate::client::error::Error;
-use crate::client::identifier::SlotName;
 use crate::client::sql::Session;
 use crate::wal::slot;
 
@@ -21,19 +20,6 @@ pub async fn apply(session: &mut Session, plan: &Plan, source: &WalSource) -> Re
     let statements: Vec<&str> = shared.map(|step| step.sql.as_str()).collect();
     let slot = plan.steps.iter().find(|step| step.execution == Execution::Slot);
     run(session, &statements, slot.map(|step| step.sql.as_str()), source).await
-}
-
-/// Returns whether another session is setting up this slot. If not, it now counts as that session until it ends.
-///
-/// # Errors
-/// The session has ended.
-pub async fn is_under_way(session: &Session, slot: &SlotName) -> Result<bool, Error> {
-    // Behind a pooler, the lock would outlast the session.
-    if session.is_shared() {
-        return Ok(false);
-    }
-    let lock = "SELECT NOT pg_try_advisory_lock(hashtextextended('walpost setup of ' || $1::text, 0))";
-    session.query_value(lock, &[&slot.as_str()]).await
 }
 
 /// Applies a plan whose steps all run in one transaction.

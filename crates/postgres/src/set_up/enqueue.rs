@@ -6,6 +6,7 @@ pub mod stale;
 
 use walpost_core::problem::finding::Finding;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
 
 use self::insert::Insert;
 use super::polled_table::NewTable;
@@ -16,6 +17,7 @@ use crate::client::identifier::{do_block, quote_literal, quote_table};
 use crate::objects::Object;
 use crate::objects::functions::enqueue_name;
 use crate::objects::outboxes::REFERENCE_COLUMNS;
+use crate::relay_tables::EVENT_NUMBERS;
 
 /// The parts of the statement that installs the function: what runs before and after the two forms, and how each form
 /// starts and ends around its `INSERT`.
@@ -100,7 +102,14 @@ pub(super) fn step(outbox: &Outbox, exists: bool, sql: &str) -> Step {
         true => Step::new(Action::Alter, object, format!("replaces {function}"), sql),
         false => Step::new(Action::Create, object, function, sql),
     };
-    step.optional()
+    let numbers = TableName { schema: "walpost".to_owned(), table: EVENT_NUMBERS.to_owned() };
+    step.optional().adding_table(numbers, numbers_table())
+}
+
+/// Returns the statement in [`BEFORE`] that creates `walpost.sequence`.
+fn numbers_table() -> &'static str {
+    let start = BEFORE.find("CREATE TABLE").unwrap_or_default();
+    BEFORE[start..].split(';').next().unwrap_or_default()
 }
 
 /// Returns the signatures of both forms of a function.

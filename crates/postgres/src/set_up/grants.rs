@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use walpost_core::table::TableName;
 
 use super::facts::privileges::{Privileges, Target};
+use crate::catalog_sql::oid_of;
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
+use crate::own_records::sequences;
 use crate::relay_tables::ADVANCE_SEQUENCE;
 
 #[derive(Debug)]
@@ -97,6 +99,20 @@ impl<'a> Grants<'a> {
             let text = format!("{ADVANCE_SEQUENCE} ON SEQUENCE walpost.{name}");
             self.add(&Target::Sequence((*name).to_owned()), ADVANCE_SEQUENCE, &text);
         }
+    }
+
+    /// Lets the role advance the sequence of a polled table's own ID. A relay can run without that, so nothing verifies it.
+    pub(crate) fn id_sequence(&mut self, table: &TableName) {
+        let grant = format!(
+            "FOR name IN SELECT sequence FROM ({}) AS sequences
+    WHERE is_own_id AND has_sequence_privilege(oid, 'UPDATE WITH GRANT OPTION') AND may_use_schema
+LOOP
+    EXECUTE concat('GRANT {ADVANCE_SEQUENCE} ON SEQUENCE ', name, ' TO ', {});
+END LOOP",
+            sequences::of_outboxes(&format!("SELECT {}", oid_of(table))),
+            quote_literal(&quote_identifier(self.role))
+        );
+        self.statements.push(do_block("    name text;", &grant));
     }
 
     /// Lets the role call a function in the schema `walpost`.

@@ -1,6 +1,5 @@
 //! Builds the SQL of the tables that poll mode can create, and of the indexes that every polled table needs.
 
-use sha2::{Digest as _, Sha256};
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
@@ -12,10 +11,11 @@ use super::state_columns::{StateColumn, state_columns};
 use super::{PollSource, reference_table};
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::objects::outboxes::{
-    BLOCKING_INDEX, DEBEZIUM, ID_INDEX, POLLED, READY_INDEX, REFERENCE_COLUMNS, TIMED_INDEX, for_table,
+    BLOCKING_INDEX, DEBEZIUM, ID_INDEX, POLLED, READY_INDEX, REFERENCE_COLUMNS, TIMED_INDEX, for_table, name_with,
+    short_hash,
 };
+use crate::poll::Options;
 use crate::poll::sql::Sql;
-use crate::poll::{Columns, Options};
 
 /// The constraint on the status column of a new table. With it, a check need not search the rows for other values.
 const STATUS_CHECK: &str = "CHECK (status IN ('pending', 'processing', 'sent', 'dead'))";
@@ -60,10 +60,10 @@ impl NewTable {
                 return lacks(&format!("the column \"{name}\""));
             }
         };
-        let expected = match table {
-            Self::Walpost => defaults.columns,
-            Self::Debezium => Columns { id: options.columns.id.clone(), ..defaults.columns },
-        };
+        let mut expected = defaults.columns;
+        if table == Self::Debezium || options.columns.id == "id" {
+            expected.id.clone_from(&options.columns.id);
+        }
         if options.columns != expected || options.statuses != defaults.statuses {
             return lacks("what [poll.columns] or [poll.statuses] names");
         }
@@ -104,6 +104,11 @@ impl Index {
         ]
     }
 
+    /// Returns the index on the ID, whose name is quoted.
+    pub(super) fn on_id(id: &str, is_unique: bool) -> Self {
+        Self { suffix: ID_INDEX, is_unique, definition: format!("({id})") }
+    }
+
     fn new(suffix: &'static str, definition: String) -> Self {
         Self { suffix, is_unique: false, definition }
     }
@@ -115,9 +120,8 @@ impl Index {
     /// Returns the index's name on a partition, or beside an outdated one. The hash keeps long names apart, and keeps
     /// an index that an interrupted setup built for other settings from being taken for this one.
     pub(super) fn hashed_name_on(&self, table: &TableName) -> String {
-        let hash = Sha256::digest(format!("{table} {}", self.definition));
-        let hash = u32::from_be_bytes(hash.first_chunk().copied().unwrap_or_default());
-        name_with(table, &format!("_{hash:08x}{}", self.suffix))
+        let hash = short_hash(&format!("{table} {}", self.definition));
+        name_with(table, &format!("_{hash}{}", self.suffix))
     }
 
     /// Returns the statement that creates the index while it blocks writers.
@@ -132,12 +136,6 @@ impl Index {
     }
 }
 
-/// Shortens the table's name so that PostgreSQL, which keeps 63 bytes, does not cut the suffix off.
-pub(super) fn name_with(table: &TableName, suffix: &str) -> String {
-    let name = &table.table;
-    format!("{}{suffix}", &name[..name.floor_char_boundary(63 - suffix.len())])
-}
-
 /// Returns the statements that create the default table and its indexes for an outbox.
 #[must_use]
 pub fn polled_table_sql(outbox: &Outbox, options: &Options) -> String {
@@ -145,7 +143,7 @@ pub fn polled_table_sql(outbox: &Outbox, options: &Options) -> String {
     // The migration's indexes are those for the default options.
     let without_indexes = POLLED.split("\n\n").next().unwrap_or_default();
     let create_table = for_table(without_indexes, &outbox.table);
-    let mut statements = Vec::new();
+    let mut statements = vec![Index::on_id(&quote_identifier(Options::OWN_ID), true).create(&outbox.table)];
     for index in Index::partial(&Sql::new(outbox, options, None)) {
         statements.push(index.create(&outbox.table));
     }
@@ -165,8 +163,7 @@ fn debezium_table_sql(outbox: &Outbox, options: &Options) -> String {
     }
     clauses.push(format!("SET ({AUTOVACUUM})"));
     let sql = Sql::new(outbox, options, Some(&reference_table()));
-    let on_id = Index { suffix: ID_INDEX, is_unique: true, definition: format!("({})", sql.columns.id) };
-    let mut indexes = vec![on_id.create(&outbox.table)];
+    let mut indexes = vec![Index::on_id(&sql.columns.id, true).create(&outbox.table)];
     indexes.extend(Index::partial(&sql).map(|index| index.create(&outbox.table)));
     format!(
         "{}

@@ -1,6 +1,7 @@
 //! Prints steps as an SQL script.
 
 use super::step::Execution;
+use super::triggers::BEFORE_ALTERING;
 use super::{Batch, Difference, Plan, Step};
 use crate::client::identifier::do_block;
 
@@ -12,7 +13,12 @@ It creates the replication slot, which a migration cannot. If the outbox has row
 
 const AFTER_POLL_MODE: &str =
     "Afterwards, run `walpost init`. If the outbox existed before, run it as the table's owner.
-It adds the missing columns and indexes, which would block the table's writers here.";
+It adds the missing columns and indexes, which would block the table's writers here.
+Those columns break SQL that copies whole rows, such as INSERT INTO archive SELECT *, so `init` asks first.";
+
+const LOGICAL_REPLICAS: &str =
+    "If a logical replica follows all tables of this database or of a schema, run this migration there first.
+Otherwise that replica stops at the first row of a new table.";
 
 /// walpost's own sessions have this path, so that no function of the application can replace a built-in one.
 const BEGIN: &str = "BEGIN;\nSET LOCAL search_path = pg_catalog;";
@@ -85,7 +91,11 @@ pub(super) fn of_difference(message: &str, sql: Option<&str>) -> String {
 #[must_use]
 pub fn migration(plan: &Plan, is_polling: bool) -> String {
     let mut script = comment(MIGRATION_HEADER);
+    script += &comment(LOGICAL_REPLICAS);
     script += &comment(if is_polling { AFTER_POLL_MODE } else { AFTER_WAL_MODE });
+    if is_polling {
+        script += &comment(&format!("{BEFORE_ALTERING}."));
+    }
     for step in &plan.steps {
         let sql = match &step.condition {
             Some(condition) => &do_block("", &format!("IF {condition} THEN\n{};\nEND IF", step.sql)),

@@ -2,6 +2,7 @@
 
 use walpost_core::table::TableName;
 
+use super::neighbours::Addition;
 use crate::objects::Object;
 
 /// One change to one object.
@@ -20,6 +21,8 @@ pub struct Step {
     pub(crate) execution: Execution,
     /// The SQL condition under which a migration runs it. Without one, it can run twice.
     pub(crate) condition: Option<String>,
+    /// The table or the columns that it adds, which other users of the database may have to know.
+    pub(crate) addition: Option<Addition>,
 }
 
 /// What a step does to its object.
@@ -79,6 +82,7 @@ impl Step {
             is_required: true,
             execution: Execution::Shared,
             condition: None,
+            addition: None,
         }
     }
 
@@ -88,6 +92,21 @@ impl Step {
 
     pub(crate) fn executed(self, execution: Execution) -> Self {
         Self { execution, ..self }
+    }
+
+    /// Declares that it creates a table, which this SQL creates elsewhere.
+    pub(crate) fn adding_table(self, table: TableName, sql: &str) -> Self {
+        let addition = Addition { table, columns: Vec::new(), sql: without_semicolon(sql).to_owned() };
+        Self { addition: Some(addition), ..self }
+    }
+
+    /// Declares that it adds these columns, if there are any.
+    pub(crate) fn adding_columns(self, table: &TableName, columns: Vec<String>) -> Self {
+        if columns.is_empty() {
+            return self;
+        }
+        let addition = Addition { table: table.clone(), columns, sql: self.sql.clone() };
+        Self { addition: Some(addition), ..self }
     }
 
     pub(crate) fn only_if(self, condition: String) -> Self {

@@ -3,9 +3,12 @@
 mod obstacles;
 pub mod state;
 
+use walpost_core::codes;
+use walpost_core::problem::finding::Finding;
 use walpost_core::table::TableName;
 
 use super::PollSource;
+use super::plan::subject_of;
 use super::polled_table::NewTable;
 use super::script::comment;
 use crate::catalog_sql::oid_of;
@@ -13,6 +16,8 @@ use crate::client::error::Error;
 use crate::client::identifier::{do_block, quote_literal, quote_table};
 use crate::client::sql::{Session, field, table_name};
 use crate::objects::outboxes::READY_INDEX;
+use crate::poll::search_path::dependent_functions;
+use crate::poll::sql::with_partitions;
 use crate::poll::triggers::{Bodies, Function, Since, Trigger};
 use crate::poll::{Options, UnsentDeletes};
 
@@ -27,10 +32,25 @@ fn publishes_id(source: &PollSource, id: &str) -> bool {
     source.outbox.router.required_columns().contains(&id)
 }
 
+/// Returns whether a table that walpost creates gets `walpost_order`. Its `id` is its primary key, which never changes.
+pub(super) fn orders_new_table(source: &PollSource) -> bool {
+    let id = &source.options.columns.id;
+    wants_order(source) && id != "id" && !publishes_id(source, id)
+}
+
+/// PostgreSQL refuses to alter a table while a deferred trigger has yet to run on it.
+pub(super) const BEFORE_ALTERING: &str =
+    "A transaction that inserts an event must run SET CONSTRAINTS ALL IMMEDIATE before it alters or indexes the table";
+
+pub(super) fn note_on_migrations(table: &TableName) -> Finding {
+    let message = format!("the trigger {} runs at the commit. {BEFORE_ALTERING}", Trigger::Order.name());
+    Finding::note(codes::POLL_TRIGGER_DEFERRED, subject_of(table), message, "")
+}
+
 /// Returns the triggers of a table that walpost creates.
 fn of_new_table(source: &PollSource) -> Vec<Trigger> {
     let is_wanted = |trigger: &Trigger| match trigger {
-        Trigger::Order => wants_order(source) && !publishes_id(source, &source.options.columns.id),
+        Trigger::Order => orders_new_table(source),
         Trigger::Deleted => source.options.unsent_deletes != Some(UnsentDeletes::Allow),
         Trigger::Truncated => true,
     };
@@ -54,7 +74,10 @@ pub(super) fn for_short_migration(source: &PollSource) -> String {
     let mut parts = Vec::new();
     for (function, triggers) in by_function(&of_new_table(source)) {
         let mut sql = comment(match function {
-            Function::Order => "This trigger puts the rows of concurrent transactions into the order of their commits.",
+            Function::Order => {
+                "This trigger keeps the commit order. Between an insert and an ALTER TABLE, it needs SET CONSTRAINTS ALL \
+                 IMMEDIATE."
+            }
             Function::Removal => "These triggers keep a DELETE or TRUNCATE from losing unpublished rows unnoticed.",
         });
         let body = with_leading_semicolons(&bodies.of(function, Since::Creation));
@@ -79,46 +102,29 @@ fn with_leading_semicolons(body: &str) -> String {
     moved
 }
 
-/// Returns the statement by which a migration adds the missing triggers to a table that an earlier one has created. It
-/// leaves every doubtful case to `init`.
+/// Returns the statement by which a migration adds the missing triggers to a table that an earlier one has created, and
+/// replaces the outdated ones. It leaves every doubtful case to `init`.
 pub(super) fn for_earlier_table(source: &PollSource, kind: NewTable) -> String {
     let table = &source.outbox.table;
     let oid = oid_of(table);
-    let id = &source.options.columns.id;
-    let bodies = bodies_of_new_table(source);
-    let has_column =
-        |condition: String| format!("EXISTS (SELECT FROM pg_attribute WHERE attrelid = {oid} AND {condition})");
     let mut statements = vec![format!(
         "IF NOT (EXISTS (SELECT FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid
         WHERE indrelid = {oid} AND relkind = 'i' AND relname ~ '{READY_INDEX}$')
     AND {}
     AND {}) THEN RETURN; END IF",
-        has_column("attname = 'status' AND atttypid = 'text'::regtype".to_owned()),
-        has_column("attname = 'next_attempt_at' AND atttypid = 'timestamptz'::regtype".to_owned()),
+        has_column(table, "attname = 'status' AND atttypid = 'text'::regtype"),
+        has_column(table, "attname = 'next_attempt_at' AND atttypid = 'timestamptz'::regtype"),
     )];
+    statements.extend(order_of_earlier_table(source, kind));
     for trigger in of_new_table(source) {
         let is_safe = match trigger {
-            Trigger::Order if kind == NewTable::Debezium && id != Options::OWN_ID => continue,
-            Trigger::Order => format!(
-                "{}\n    AND {} IS NULL",
-                has_column(format!("attname = {} AND attidentity = 'd'", quote_literal(id))),
-                obstacles::of_update(table, id)
-            ),
+            Trigger::Order => continue,
             Trigger::Deleted if source.options.unsent_deletes.is_none() => {
                 format!("pg_stat_get_tuples_deleted({oid}) = 0 AND {} IS NULL", obstacles::cascading_key(table))
             }
             Trigger::Deleted | Trigger::Truncated => "true".to_owned(),
         };
-        statements.push(format!(
-            "IF NOT EXISTS (SELECT FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid
-        WHERE tgrelid = {oid} AND tgname = '{}' AND proname = '{}')
-    AND {is_safe} THEN
-{};
-END IF",
-            trigger.name(),
-            trigger.function().name(table),
-            install(table, &bodies, &[trigger], Since::FirstPoll)
-        ));
+        statements.push(install_if(source, trigger, &is_safe));
     }
     // New writers queue behind a waiting lock.
     let statements = format!(
@@ -126,6 +132,60 @@ END IF",
         do_block("", &statements.join(";\n"))
     );
     do_block("timeout text := current_setting('lock_timeout');", &statements)
+}
+
+/// Returns the statements for `walpost_order`. An earlier table of walpost's layout may lack `walpost_id`, and then has
+/// its primary key as the ID.
+fn order_of_earlier_table(source: &PollSource, kind: NewTable) -> Vec<String> {
+    let table = &source.outbox.table;
+    let options = &source.options;
+    let mut candidates = Vec::new();
+    if options.columns.id == Options::OWN_ID {
+        candidates.push((Options::OWN_ID, "true".to_owned()));
+    }
+    if kind == NewTable::Walpost && (options.prefers_integer_id || options.columns.id == "id") {
+        let has_own_id = has_column(table, &format!("attname = '{}'", Options::OWN_ID));
+        candidates.push(("id", format!("NOT {has_own_id}")));
+    }
+    let mut statements = Vec::new();
+    for (id, condition) in candidates {
+        if !wants_order(source) || publishes_id(source, id) {
+            continue;
+        }
+        let is_safe = format!(
+            "{condition} AND {}\n    AND {} IS NULL\n    AND NOT EXISTS ({})",
+            has_column(table, &format!("attname = '{id}' AND attidentity = 'd'")),
+            obstacles::of_update(table, id),
+            dependent_functions(&with_partitions(table))
+        );
+        let mut source = source.clone();
+        id.clone_into(&mut source.options.columns.id);
+        statements.push(install_if(&source, Trigger::Order, &is_safe));
+    }
+    statements
+}
+
+fn has_column(table: &TableName, condition: &str) -> String {
+    format!("EXISTS (SELECT FROM pg_attribute WHERE attrelid = {} AND {condition})", oid_of(table))
+}
+
+/// Returns the statement that installs a trigger if that is safe, unless the table has its current form.
+fn install_if(source: &PollSource, trigger: Trigger, is_safe: &str) -> String {
+    let table = &source.outbox.table;
+    let bodies = bodies_of_new_table(source);
+    format!(
+        "IF NOT EXISTS (SELECT FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid
+        WHERE tgrelid = {} AND tgname = '{}' AND proname = '{}'
+            AND {})
+    AND {is_safe} THEN
+{};
+END IF",
+        oid_of(table),
+        trigger.name(),
+        trigger.function().name(table),
+        bodies.includes_sql(trigger.function()),
+        install(table, &bodies, &[trigger], Since::FirstPoll)
+    )
 }
 
 fn by_function(triggers: &[Trigger]) -> Vec<(Function, Vec<Trigger>)> {

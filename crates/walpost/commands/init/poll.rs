@@ -8,11 +8,11 @@ use walpost_postgres::client::sql;
 use walpost_postgres::objects::{Object, RelayTable};
 use walpost_postgres::set_up::{Batch, Caller, script};
 
-use super::{Progress, Run, repair};
+use super::{Progress, Run, advance_sequences, print_harms, refuse_harms, repair};
 use crate::checks;
 use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::reconfiguring::{destination, switch};
-use crate::operations::rows::origin;
+use crate::operations::setting_up::neighbours::Harms;
 use crate::operations::setting_up::polled::{Inspected, Polled, require_wal};
 use crate::operations::setting_up::setup::{Newness, refuse_foreign_code};
 use crate::operations::setting_up::wanted::Extras;
@@ -44,12 +44,15 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
         for finding in plan.missing_privileges.iter().chain(&warnings) {
             say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
         }
+        print_harms(&Harms::of(&sql, polled.settings, &plan.steps, extras).await?);
         say!("-- dry run: nothing was changed");
         return Ok(Progress::Complete);
     }
     refuse_errors(&plan.missing_privileges)?;
+    refuse_harms(&sql, polled.settings, &plan.steps, extras).await?;
     repair::say_if_set_up(&sql, polled.settings, &plan, run).await?;
     steps::apply(polled, &sql, plan.steps, extras).await?;
+    advance_sequences(&sql, polled.settings).await?;
     let mut planned = plan.findings;
     let is_for_other_role = extras.grant_to.as_deref().is_some_and(|role| role != polled.settings.connection().user());
     if is_for_other_role && !plan.missing_relay_privileges.is_empty() {
@@ -61,7 +64,6 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
     problems::print(&planned, "note", output::report_problem);
     // Building the indexes has waited for open transactions, which may have added a trigger.
     refuse_foreign_code(&sql, polled.settings).await?;
-    origin::advance_sequences(&sql).await?;
     destination::set_up(&sql, polled.settings, table.is_none()).await?;
     // A replay may come before the first start.
     if let Some(table) = switch::polled_table(&sql, polled.settings, polled.outbox).await? {

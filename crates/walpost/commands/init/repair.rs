@@ -4,8 +4,8 @@ use walpost_postgres::client::sql;
 use walpost_postgres::set_up::access::grantee;
 use walpost_postgres::set_up::{self, Caller, Facts, Plan};
 
-use super::Run;
 use super::summary::Summary;
+use super::{Run, refuse_harms};
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::operations::error::{SetupError, refuse_errors};
@@ -19,11 +19,12 @@ use crate::report::problems;
 /// the grants.
 pub(super) async fn tables_and_grants(settings: &Settings, extras: &Extras) -> Result<Run, SetupError> {
     let Some(role) = &extras.grant_to else { return Ok(Run::Plain) };
-    let extras = Extras { grant_to: Some(role.clone()), with_prune: extras.with_prune, ..Extras::default() };
-    let wanted = wanted::of(settings, Caller::Operator, &extras);
+    let only_grants = Extras { grant_to: Some(role.clone()), with_prune: extras.with_prune, ..Extras::default() };
+    let wanted = wanted::of(settings, Caller::Operator, &only_grants);
     let mut sql = settings.connect(STATEMENT_TIMEOUT).await?;
     let plan = set_up::plan_repair(&wanted, &Facts::read(&sql, &wanted).await?);
     if plan.changes_anything() {
+        refuse_harms(&sql, settings, &plan.steps, extras).await?;
         Summary::default().print(&plan.steps);
         set_up::apply_without_slot(&mut sql, &plan).await?;
         report!("Granted the missing privileges to the role {role:?}");

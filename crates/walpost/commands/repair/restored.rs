@@ -23,6 +23,7 @@ use crate::exit::{CommandError, Exit};
 use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
 use crate::operations::recovering::lost_slot::{Diagnosis, Fill};
+use crate::operations::rows::sequences;
 use crate::operations::setting_up::setup::refuse_foreign_code;
 use crate::operations::setting_up::wanted::{self, Extras};
 use crate::output;
@@ -43,6 +44,7 @@ pub(crate) async fn restore(
         Some(grantee) => grant(&mut sql, &settings, grantee, request.is_agreed).await?,
         None => require_grants(&sql, &settings, &role.name).await?,
     }
+    advance_sequences(&sql, &settings, &role.name, request.is_agreed).await?;
     drop(sql);
     let next = if settings.is_polling() {
         Hint::new("the relay publishes the unsent rows; run: ").walpost("run")
@@ -72,14 +74,37 @@ async fn grant(sql: &mut sql::Session, settings: &Settings, role: &str, applies:
         set_up::apply_without_slot(sql, &plan).await?;
     }
     let verb = if plan.changes_anything() && !applies { "gets" } else { "has" };
-    let line = format!("grants:     the role {role:?} {verb} the relay's privileges");
+    print_step(settings, applies, format!("grants:     the role {role:?} {verb} the relay's privileges"));
+    Ok(())
+}
+
+/// A move by logical replication copies no sequences, and the application's inserts then fail on walpost's ID.
+async fn advance_sequences(
+    sql: &sql::Session,
+    settings: &Settings,
+    role: &str,
+    applies: bool,
+) -> Result<(), SetupError> {
+    if let Some(name) = sequences::out_of_reach(sql, settings).await? {
+        let what = format!("the role {role:?} cannot make sure that the sequence {name} is ahead of the outbox's rows");
+        let hint = Hint::as_owner(format!("repair --restored --grant-to {}", shell_word(role)));
+        return Err(CommandError::refusal(Problem::new(codes::SEQUENCE_BEHIND, what).hint(hint)).into());
+    }
+    if applies {
+        for name in sequences::advance_all(sql, settings).await? {
+            print_step(settings, applies, format!("sequence:   {name} now continues after its table's rows"));
+        }
+    }
+    Ok(())
+}
+
+fn print_step(settings: &Settings, applies: bool, line: String) {
     // The stdout sink reserves standard output for records.
     if applies && settings.prints_records() {
         output::error_line(line);
     } else {
         output::report(Hint::new(line));
     }
-    Ok(())
 }
 
 fn not_restored() -> SetupError {

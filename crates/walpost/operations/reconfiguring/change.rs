@@ -28,7 +28,7 @@ impl Change {
 }
 
 /// Returns the name of a change. `identity` is a text that differs for any other change of this kind.
-pub(super) fn name(kind: &str, identity: &str) -> String {
+pub(crate) fn name(kind: &str, identity: &str) -> String {
     format!("{kind}-{:.NAME_DIGITS$}", digest(identity))
 }
 

@@ -64,18 +64,19 @@ pub(crate) async fn forget_request(
 
 /// Returns the configured backfills and the requested ones.
 async fn wanted(sql: &sql::Session, settings: &Settings) -> Result<Vec<Backfill>, PostgresError> {
+    let requests = if settings.is_polling() { Requests::new() } else { requests(sql, settings).await? };
+    Ok(with_requests(settings, &requests))
+}
+
+fn with_requests(settings: &Settings, requests: &Requests) -> Vec<Backfill> {
     let mut wanted: Vec<Backfill> = settings.backfills().into_iter().cloned().collect();
-    if settings.is_polling() {
-        return Ok(wanted);
-    }
-    let requests = requests(sql, settings).await?;
     for outbox in settings.outboxes().iter().filter(|outbox| !is_configured(settings, &outbox.table)) {
         if let Some(column) = requests.get(&outbox.table.to_string()) {
             wanted
                 .push(Backfill { table: outbox.table.clone(), selection: Selection::new(vec![column.clone()], None) });
         }
     }
-    Ok(wanted)
+    wanted
 }
 
 /// The next step for a table whose existing rows would not be published.
@@ -132,7 +133,25 @@ pub(crate) async fn pending(
     settings: &Settings,
     will_create: bool,
 ) -> Result<Vec<Result<Pending, Finding>>, PostgresError> {
-    let wanted = wanted(sql, settings).await?;
+    pending_among(sql, settings, &wanted(sql, settings).await?, will_create).await
+}
+
+/// Returns the problems that would prevent these backfills, before a set-up has stored the requests.
+pub(crate) async fn obstacles(
+    sql: &sql::Session,
+    settings: &Settings,
+    requests: &Requests,
+) -> Result<Vec<Finding>, PostgresError> {
+    let pending = pending_among(sql, settings, &with_requests(settings, requests), true).await?;
+    Ok(pending.into_iter().filter_map(Result::err).collect())
+}
+
+async fn pending_among(
+    sql: &sql::Session,
+    settings: &Settings,
+    wanted: &[Backfill],
+    will_create: bool,
+) -> Result<Vec<Result<Pending, Finding>>, PostgresError> {
     if wanted.is_empty() {
         return Ok(Vec::new());
     }

@@ -2,18 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use walpost_core::codes;
 use walpost_core::continuity::Leaf;
 use walpost_core::position::Checkpoint;
-use walpost_core::problem::finding::Finding;
-use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::horizon::{self, Horizon};
 use walpost_postgres::own_records::observation::Observation;
-use walpost_postgres::own_records::{origin, publisher, sequences};
+use walpost_postgres::own_records::{origin, publisher};
 use walpost_postgres::retention::leaves::{leaves_of_each, matching_files};
 
 use super::{changes, tables};
@@ -128,28 +125,4 @@ async fn all_files(sql: &sql::Session, settings: &Settings) -> Result<Files, Pos
 async fn all_leaves(sql: &sql::Session, settings: &Settings) -> Result<Vec<Leaf>, PostgresError> {
     let tables: Vec<_> = settings.outboxes().iter().map(|outbox| &outbox.table).collect();
     Ok(leaves_of_each(sql, &tables).await?.concat())
-}
-
-/// Advances the sequences that a move has left behind, as far as the role may.
-pub(crate) async fn advance_sequences(sql: &sql::Session) -> Result<(), PostgresError> {
-    for sequence in sequences::behind(sql).await?.iter().filter(|sequence| sequence.may_advance) {
-        sql.execute_batch(&sequence.statement).await?;
-    }
-    Ok(())
-}
-
-/// Reports the sequences that are behind, and that a start would not advance.
-pub(crate) async fn sequence_findings(sql: &sql::Session) -> Result<Vec<Finding>, PostgresError> {
-    let mut findings = Vec::new();
-    for sequence in sequences::behind(sql).await?.iter().filter(|sequence| !sequence.may_advance) {
-        let message = "the sequence is behind its table, as after a move by logical replication, so new entries would \
-                       sort before older ones";
-        findings.push(Finding::error(
-            codes::SEQUENCE_BEHIND,
-            &sequence.name,
-            message,
-            Hint::new("as the owner, run: ").sql(&sequence.statement),
-        ));
-    }
-    Ok(findings)
 }

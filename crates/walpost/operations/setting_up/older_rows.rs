@@ -3,10 +3,11 @@
 //! The stream lacks those rows, so the later events of their keys would arrive without them. walpost does not send them
 //! unasked, because the table may hold the history of another relay, or be a restored copy.
 //!
-//! Setup and the first start compare each table with the slot, and store the answer until the relay has started. A
-//! backfill in the file, an imported file and a switch from poll mode count as decisions.
+//! A set-up asks [`ahead`] about the rows that it can see. Others can arrive until the slot exists, so it and the first
+//! start then compare each table with the slot, and store the answer until the relay has started. A backfill in the file,
+//! an imported file and a switch from poll mode count as decisions.
 
-pub(crate) mod added;
+pub(crate) mod ahead;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,6 @@ use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
-use walpost_core::quoting::shell_word;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
@@ -28,7 +28,7 @@ use walpost_postgres::objects::RelayTable;
 use walpost_postgres::own_records::destination::{note, store_note};
 use walpost_postgres::wal::temporary::older_rows::{OlderRows, older_rows};
 
-use super::wanted::Choice;
+use super::wanted::{Choice, Extras};
 use super::{patterns, support};
 use crate::backends::factory;
 use crate::config::Settings;
@@ -100,24 +100,6 @@ pub(crate) async fn finding(sql: &sql::Session, settings: &Settings) -> Result<O
         return Ok(Some(finding));
     }
     Ok(Some(Finding { severity: Severity::Warning, ..finding }))
-}
-
-/// Announces the decision that `init` will ask for, while there is no slot.
-pub(crate) async fn forecast(sql: &sql::Session, settings: &Settings) -> Option<Finding> {
-    // A lost slot has its own remedy.
-    if has_started(sql, settings).await.unwrap_or(false) {
-        return None;
-    }
-    let mut with_rows = Vec::new();
-    for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
-        let is_decided = settings.is_imported || backfill::is_configured(settings, table);
-        if !is_decided && inspect::has_rows(sql, table).await.unwrap_or(false) {
-            with_rows.push(table);
-        }
-    }
-    let subject = format!("outbox {}", tables::summary(&with_rows)?);
-    let message = "the table has rows, which a new slot will lack. `init` asks whether to send them";
-    Some(Finding::note(codes::ROWS_BEFORE_SLOT, subject, message, ""))
 }
 
 /// Stores the choice for each table that needs one. Returns a line for each.
@@ -296,7 +278,7 @@ async fn describe(
     comparison: &Comparison,
 ) -> Result<Option<Finding>, PostgresError> {
     let Some(summary) = tables::summary(&comparison.undecided) else { return Ok(None) };
-    let mut hint = choices(sql, settings, &comparison.undecided).await?;
+    let mut hint = choices(sql, settings, &comparison.undecided, &Extras::default()).await?;
     if !RelayTable::Destination.is_usable(sql).await? {
         let grant = support::remedy(sql).await?;
         hint = Hint::new("this role cannot read a decision in walpost.destination, so first ").append(grant).also(hint);
@@ -311,15 +293,21 @@ async fn describe(
     Ok(Some(finding.cause("walpost cannot compare it with a copy of the slot, which needs SELECT and a free slot")))
 }
 
-/// Returns one command for each choice.
-async fn choices(sql: &sql::Session, settings: &Settings, tables: &[TableName]) -> Result<Hint, PostgresError> {
-    let mut send = Hint::new("to send them first, run: ").walpost("init --older-rows send");
+/// Returns one command for each choice, with the other options of `init`.
+async fn choices(
+    sql: &sql::Session,
+    settings: &Settings,
+    tables: &[TableName],
+    extras: &Extras,
+) -> Result<Hint, PostgresError> {
+    let with_choice = |choice| Extras { older_rows: Some(choice), ..extras.clone() };
+    let mut send = Hint::new("to send them first, run: ").walpost(with_choice(Choice::Send).command());
     // The backfill keeps its progress in a table that only an administrator may be able to create.
     if !inspect::may_add_own_table(sql).await? && !RelayTable::Backfill.is_usable(sql).await? {
-        let role = inspect::role(sql).await?;
-        let command = format!("init --older-rows send --grant-to {}", shell_word(&role.name));
-        send =
-            Hint::new("to send them first, with an administrator's URL in WALPOST_SOURCE__URL, run: ").walpost(command);
+        let mut as_administrator = with_choice(Choice::Send);
+        as_administrator.grant_to.get_or_insert(inspect::role(sql).await?.name);
+        send = Hint::new("to send them first, with an administrator's URL in WALPOST_SOURCE__URL, run: ")
+            .walpost(as_administrator.command());
     }
     for table in tables {
         if order_column(sql, settings, table).await?.is_none() {
@@ -329,7 +317,7 @@ async fn choices(sql: &sql::Session, settings: &Settings, tables: &[TableName]) 
     }
     let leave = Hint::new("to leave them unsent, as when another relay has published them, run: ");
     let some = "to send only some, add [outbox.backfill] with a where";
-    Ok(send.also(leave.walpost("init --older-rows leave")).also(some))
+    Ok(send.also(leave.walpost(with_choice(Choice::Leave).command())).also(some))
 }
 
 fn unordered(table: &TableName) -> Hint {

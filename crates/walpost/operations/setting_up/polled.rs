@@ -27,6 +27,7 @@ use crate::operations::checking::schema_check::local_time;
 use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::reconfiguring::profile::Profile;
 use crate::operations::rows::tables;
+use crate::operations::setting_up::neighbours::Harms;
 use crate::operations::setting_up::wanted::{self, Extras};
 
 /// The settings of a relay in poll mode.
@@ -155,10 +156,11 @@ impl<'a> Polled<'a> {
     }
 
     /// Creates walpost's own tables, for `source.create`. Only `walpost init` changes the outbox table.
-    pub(crate) async fn create(self, sql: &sql::Session) -> Result<(), PostgresError> {
+    pub(crate) async fn create(self, sql: &sql::Session) -> Result<(), SetupError> {
         let mut steps = self.inspect(sql, Caller::Relay, &Extras::default()).await?.plan.steps;
         // The grants let the schema's owner read the new tables.
         steps.retain(|step| is_created_by_relay(step) || step.action == Action::Grant);
+        Harms::of(sql, self.settings, &steps, &Extras::default()).await?.refuse()?;
         for step in &steps {
             tracing::info!(code = "creating", sql = step.sql, reason = step.reason(), "creating");
         }

@@ -23,9 +23,10 @@ use walpost_core::wal::startup::Part;
 use walpost_core::wal::startup::{SlotState, StartState};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::checks::SlotCondition;
-use walpost_postgres::admin::{failover, inspect, patroni};
+use walpost_postgres::admin::{failover, inspect, patroni, repair};
 use walpost_postgres::checkpoint::at_slot;
 use walpost_postgres::client::sql;
+use walpost_postgres::continuity::is_slot_read;
 use walpost_postgres::objects::RelayTable;
 use walpost_postgres::set_up::access::foreign_code;
 use walpost_postgres::set_up::{self, Caller, Facts, Plan, Source, Wanted};
@@ -44,6 +45,7 @@ use crate::operations::recovering::continuity::{self, Continuity, report};
 use crate::operations::rows::coverage;
 use crate::operations::rows::lineage::Lineage;
 use crate::operations::rows::{discarded, origin};
+use crate::operations::setting_up::older_rows::ahead::Joining;
 use crate::operations::setting_up::wanted::{self, Extras};
 use crate::operations::setting_up::{older_rows, patterns, support};
 use crate::telemetry::events;
@@ -411,6 +413,24 @@ impl Preparation {
         self.facts.checkpoint.as_ref().is_some_and(Checkpoint::has_begun)
     }
 
+    /// Returns the outboxes that the plan adds to the stream.
+    pub(crate) fn joining(&self) -> Joining<'_> {
+        if self.creates_first_slot() { Joining::All } else { Joining::Tables(&self.plan.added_tables) }
+    }
+
+    fn creates_first_slot(&self) -> bool {
+        self.plan.creates_slot() && !self.has_checkpoint()
+    }
+
+    /// Drops the slot that [`apply`](Self::apply) has created before it failed, unless a relay has read it since.
+    pub(crate) async fn drop_new_slot(&self, settings: &Settings) -> Result<(), PostgresError> {
+        // Patroni keeps its own slot.
+        if !self.creates_first_slot() || self.facts.has_unused_slot || is_slot_read(&self.sql, settings.slot()).await? {
+            return Ok(());
+        }
+        repair::drop_slot(&self.sql, settings.slot()).await
+    }
+
     pub(crate) fn session(&self) -> &sql::Session {
         &self.sql
     }
@@ -433,7 +453,7 @@ impl Preparation {
         let lost_records = self.lost_records(settings).await?;
         self.write_placeholder_checkpoint(settings).await?;
         let before_slot = origin::sample(&self.sql, settings).await?;
-        if self.plan.creates_slot() && !self.has_checkpoint() {
+        if self.creates_first_slot() {
             older_rows::begin(&self.sql, settings).await?;
         }
         let slot = self.apply_statements(settings).await?;

@@ -2,6 +2,7 @@
 
 use walpost_core::codes;
 use walpost_core::problem::Problem;
+use walpost_core::quoting::shell_word;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::objects::RelayTable;
@@ -31,9 +32,36 @@ pub(crate) struct Extras {
     pub(crate) with_enqueue: bool,
     pub(crate) grant_to: Option<String>,
     pub(crate) older_rows: Option<Choice>,
+    /// The names of the [harms](super::neighbours) that the operator accepts.
+    pub(crate) confirmed: Vec<String>,
 }
 
 impl Extras {
+    /// Returns the arguments that repeat this `init`. A refusal has changed nothing, so its hint needs all of them.
+    pub(crate) fn command(&self) -> String {
+        let mut command = "init".to_owned();
+        let flags = [
+            ("--with-outbox", self.with_outbox),
+            ("--partitioned", self.is_partitioned),
+            ("--with-prune", self.with_prune),
+            ("--with-enqueue", self.with_enqueue),
+            ("--older-rows send", self.older_rows == Some(Choice::Send)),
+            ("--older-rows leave", self.older_rows == Some(Choice::Leave)),
+        ];
+        for (flag, is_set) in flags {
+            if is_set {
+                command += &format!(" {flag}");
+            }
+        }
+        if let Some(role) = &self.grant_to {
+            command += &format!(" --grant-to {}", shell_word(role));
+        }
+        for name in &self.confirmed {
+            command += &format!(" --confirm {}", shell_word(name));
+        }
+        command
+    }
+
     /// Fails if these settings have nothing that the options could apply to.
     pub(crate) fn validate(&self, settings: &Settings) -> Result<(), CommandError> {
         if self.with_enqueue && settings.outboxes().is_empty() {

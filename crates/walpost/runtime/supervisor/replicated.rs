@@ -4,12 +4,13 @@
 //! then still waits for a database replica, and a failover can undo it. Other sessions see it only after that wait, so
 //! the stream pauses at a BEGIN until a snapshot includes the transaction.
 //!
-//! One snapshot includes a whole backlog. A server without that setting gets no query.
+//! One snapshot includes all transactions that have finished by then, so a busy outbox shares them, and their rate is
+//! limited. A server without that setting gets no query.
 
 use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 use walpost_core::codes;
 use walpost_core::port::Source;
 use walpost_core::position::Timeline;
@@ -27,6 +28,12 @@ use super::walsender::StandbyFlag;
 /// The bounds of the pause between two snapshots, which grows with the wait.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
+
+/// The average time between two snapshots is at least this.
+const INTERVAL: Duration = Duration::from_millis(20);
+
+/// How many snapshots can follow each other at once, so that an occasional event waits for none.
+const BURST: u32 = 5;
 
 /// A shorter wait is not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
@@ -47,7 +54,23 @@ pub(super) struct Replicated<'a, S> {
     held_since: Instant,
     /// The query for the next snapshot. It is kept here to make reading cancel-safe.
     query: Option<Query<'a>>,
+    pace: Pace,
     warning: Option<Warning>,
+}
+
+/// Limits the rate of snapshots.
+struct Pace {
+    /// When the snapshots so far are paid for, at one for each interval.
+    paid_at: Instant,
+}
+
+impl Pace {
+    /// Returns when a snapshot may be taken that is wanted at this time, and counts it.
+    fn admit(&mut self, wanted_at: Instant) -> Instant {
+        self.paid_at = self.paid_at.max(wanted_at) + INTERVAL;
+        let debt = self.paid_at - wanted_at;
+        wanted_at + debt.saturating_sub(BURST * INTERVAL)
+    }
 }
 
 type Query<'a> = Pin<Box<dyn Future<Output = Result<Option<Snapshot>, Error>> + 'a>>;
@@ -82,6 +105,7 @@ impl<'a, S> Replicated<'a, S> {
             held: Vec::new(),
             held_since: Instant::now(),
             query: None,
+            pace: Pace { paid_at: Instant::now() },
             warning: None,
         }
     }
@@ -104,10 +128,12 @@ impl<'a, S> Replicated<'a, S> {
     fn start_query(&mut self, pause: Duration) {
         let sql = self.sql;
         let timeline = self.timeline;
+        let now = Instant::now();
+        let start = self.pace.admit(now + pause);
         self.query = Some(Box::pin(async move {
             // Even a timer without a duration can take a millisecond.
-            if !pause.is_zero() {
-                sleep(pause).await;
+            if start > now {
+                sleep_until(start).await;
             }
             visibility::snapshot(sql, timeline).await
         }));
@@ -163,5 +189,28 @@ impl<S: Source<Error = Error>> Source for Replicated<'_, S> {
 
     async fn finish(self) {
         self.stream.finish().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_stream_gets_fifty_snapshots_a_second_and_a_quiet_one_waits_for_none() {
+        let start = Instant::now();
+        let mut pace = Pace { paid_at: start };
+        let mut now = start;
+        let mut snapshots = 0;
+        while now < start + Duration::from_secs(10) {
+            now = pace.admit(now + Duration::from_micros(100));
+            snapshots += 1;
+        }
+        assert!((500..=500 + BURST).contains(&snapshots), "{snapshots}");
+
+        now += Duration::from_secs(1);
+        for _ in 0..BURST {
+            assert_eq!(pace.admit(now), now);
+        }
     }
 }

@@ -7,6 +7,7 @@
 
 use tokio_postgres::SimpleQueryMessage;
 
+use super::pooled::Peer;
 use super::{Session, client_check, transport};
 use crate::client::error::Error;
 
@@ -55,6 +56,12 @@ impl Session {
     #[must_use]
     pub fn is_shared(&self) -> bool {
         self.endpoint.is_pooler
+    }
+
+    /// Returns whether a pooler may give the session another backend for each transaction, in either mode.
+    #[must_use]
+    pub fn is_pooled(&self) -> bool {
+        self.is_shared() || self.peer == Peer::Pooler
     }
 
     /// Fails if the session [is shared](Self::is_shared). `work` names what needs a lock, a cursor or a slot

@@ -70,9 +70,10 @@ impl Planner<'_> {
     /// `details` follows the table's name in the step's description.
     pub(super) fn create_outbox(&mut self, table: &TableName, details: &str, sql: &str, recipient: Option<&str>) {
         let quoted = quote_table(table);
-        let sql = format!("{};\n{}", without_semicolon(sql), hide_from_web_roles(table));
+        let statements = format!("{};\n{}", without_semicolon(sql), hide_from_web_roles(table));
         let description = format!("the outbox table {table}{details}");
-        let step = Step::new(Action::Create, Object::Outbox(table.clone()), description, &sql)
+        let step = Step::new(Action::Create, Object::Outbox(table.clone()), description, &statements)
+            .adding_table(table.clone(), sql)
             .only_if(format!("to_regclass({}) IS NULL", quote_literal(&quoted)));
         self.add_with_owner(step, recipient, &[format!("TABLE {quoted}")]);
     }

@@ -23,6 +23,7 @@ use crate::poll::Options;
 use crate::set_up::facts::polled::PolledFacts;
 use crate::set_up::polled_table::{AUTOVACUUM, NewTable};
 use crate::set_up::step::{Execution, Lock};
+use crate::set_up::triggers::state::Change;
 use crate::set_up::{Action, Caller, PollSource, Source, Step, triggers};
 
 /// The plan for an existing table.
@@ -70,15 +71,21 @@ impl Planner<'_> {
             }
         } else if self.plan.creates(&Object::Outbox(table.clone())) && self.wanted.caller == Caller::Operator {
             self.add(step(description, &triggers::for_new_table(source)));
+            if triggers::orders_new_table(source) {
+                self.report(triggers::note_on_migrations(table));
+            }
         } else if let Some(state) = self.facts.polled.as_ref().and_then(|facts| facts.triggers.as_ref()) {
             let is_owned = self.facts.table(table).is_some_and(|table| table.is_owned);
             let may_change = (is_owned && self.with_optional) || self.runner == Runner::Administrator;
             self.plan.is_unfinished |= state.stay_incomplete();
-            for (description, sql) in state.changes() {
-                if may_change {
-                    self.add(step(&description, &sql).executed(Execution::Locked(table.clone(), Lock::Writers)));
-                } else {
+            for Change { description, sql, lock, orders } in state.changes() {
+                if !may_change {
                     self.plan.is_unfinished = true;
+                    continue;
+                }
+                self.add(step(&description, &sql).executed(Execution::Locked(table.clone(), lock)));
+                if orders {
+                    self.report(triggers::note_on_migrations(table));
                 }
             }
         }
@@ -158,9 +165,9 @@ impl TablePlanner<'_> {
         self.plan.missing_relay_privileges.push(finding);
     }
 
-    /// Adds a step that locks the table.
-    fn alter(&mut self, lock: Lock, description: &str, sql: &str) {
-        self.plan.steps.push(self.alteration(lock, description, sql));
+    /// Adds a step that locks the table, and adds `columns` to it.
+    fn alter(&mut self, lock: Lock, description: &str, sql: &str, columns: Vec<String>) {
+        self.plan.steps.push(self.alteration(lock, description, sql).adding_columns(&self.outbox.table, columns));
     }
 
     fn alteration(&self, lock: Lock, description: &str, sql: &str) -> Step {

@@ -194,6 +194,9 @@ impl<'a> Planner<'a> {
         for table in self.wanted.outboxes() {
             grants.schema("USAGE", &table.schema);
             grants.outbox(self.wanted.privileges_on_outbox(), table);
+            if self.wanted.is_polling() {
+                grants.id_sequence(table);
+            }
         }
         grants
     }

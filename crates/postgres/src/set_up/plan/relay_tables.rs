@@ -104,7 +104,8 @@ impl Planner<'_> {
         }
         let description = format!("{}, to {}", names.join(" and "), table.purpose());
         let tests = names.iter().map(|name| format!("to_regclass({}) IS NULL", quote_literal(name)));
-        let step = Step::new(Action::Create, Object::Table(table), description, &sql);
+        let name = TableName { schema: "walpost".to_owned(), table: table.name().to_owned() };
+        let step = Step::new(Action::Create, Object::Table(table), description, &sql).adding_table(name, &table.sql());
         self.add(Step { is_required: need == Need::Required, ..step }.only_if(Vec::from_iter(tests).join(" OR ")));
     }
 

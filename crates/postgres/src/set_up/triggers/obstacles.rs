@@ -4,6 +4,7 @@ use walpost_core::table::TableName;
 
 use crate::catalog_sql::oid_of;
 use crate::client::identifier::quote_literal;
+use crate::poll::search_path;
 use crate::poll::sql::with_partitions;
 
 /// Returns the reason why an update of a new row's ID could fail the application's commit, or have side effects.
@@ -12,7 +13,8 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
     format!(
         "(WITH id AS (SELECT attrelid, attnum, attidentity FROM pg_attribute
                       WHERE attrelid IN ({tables}) AND attname = {id}),
-        outbox AS (SELECT * FROM pg_class WHERE oid = {outbox})
+        outbox AS (SELECT relowner AS owner FROM pg_class WHERE oid = {outbox}),
+        parts AS (SELECT pg_class.*, owner FROM pg_class, outbox WHERE oid IN ({tables}))
     SELECT concat('the trigger ', quote_ident(tgname), ' would fire on its update') FROM pg_trigger
     WHERE tgrelid IN ({tables}) AND tgtype & 16 = 16 AND tgenabled IN ('O', 'A') AND NOT tgisinternal
         AND tgname <> 'walpost_watch'
@@ -20,20 +22,23 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
             OR EXISTS (SELECT FROM id WHERE attrelid = tgrelid AND attnum = ANY (tgattr)))
     UNION ALL
     SELECT concat('the rule ', quote_ident(rulename), ' would apply to its update')
-    FROM outbox JOIN pg_rewrite ON ev_class = outbox.oid WHERE ev_type = '2' AND ev_enabled IN ('O', 'A')
+    FROM parts JOIN pg_rewrite ON ev_class = parts.oid WHERE ev_type = '2' AND ev_enabled IN ('O', 'A')
     UNION ALL
-    SELECT 'row-level security is forced on the table' FROM outbox WHERE relrowsecurity AND relforcerowsecurity
+    SELECT concat('row-level security is forced on ', oid::regclass) FROM parts
+    WHERE relrowsecurity AND relforcerowsecurity
     UNION ALL
-    SELECT 'the owner of the table may not read and update it' FROM outbox
-    WHERE NOT (has_table_privilege(relowner, outbox.oid, 'SELECT')
-        AND has_table_privilege(relowner, outbox.oid, 'UPDATE'))
+    SELECT concat('the owner of the table may not read and update ', oid::regclass) FROM parts
+    WHERE NOT (has_table_privilege(owner, oid, 'SELECT') AND has_table_privilege(owner, oid, 'UPDATE'))
     UNION ALL
-    SELECT 'the owner of the table lacks USAGE on its schema' FROM outbox
-    WHERE NOT has_schema_privilege(relowner, relnamespace, 'USAGE')
+    SELECT concat('the owner of the table lacks USAGE on its schema ', relnamespace::regnamespace) FROM parts
+    WHERE NOT has_schema_privilege(owner, relnamespace, 'USAGE')
     UNION ALL
     SELECT 'the owner of the table lacks USAGE on the sequence of its ID'
     FROM outbox, id JOIN pg_depend ON (refobjid, refobjsubid) = (attrelid, attnum) JOIN pg_sequence ON seqrelid = objid
-    WHERE refclassid = 'pg_class'::regclass AND NOT has_sequence_privilege(relowner, seqrelid, 'USAGE')
+    WHERE refclassid = 'pg_class'::regclass AND NOT has_sequence_privilege(owner, seqrelid, 'USAGE')
+    UNION ALL
+    SELECT concat('the function ', function, ' in a constraint or an index has no SET search_path, and other roles ',
+        'can create objects in the schema ', name) FROM ({schemas}) AS schemas WHERE is_open
     UNION ALL
     SELECT concat('the foreign key ', quote_ident(conname), ' refers to the ID')
     FROM id JOIN pg_constraint ON confrelid = attrelid AND attnum = ANY (confkey)
@@ -42,6 +47,7 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
     LIMIT 1)",
         tables = with_partitions(table),
         outbox = oid_of(table),
+        schemas = search_path::schemas(table),
         id = quote_literal(id),
     )
 }

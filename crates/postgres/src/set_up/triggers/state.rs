@@ -14,13 +14,14 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
 use crate::objects::RelayTable;
-use crate::objects::outboxes::REFERENCE_COLUMNS;
+use crate::objects::outboxes::has_reference_columns;
 use crate::own_records::history::deletes::explained_deletes;
 use crate::poll::triggers::{Bodies, Since, Trigger};
-use crate::poll::{Columns, Options, UnsentDeletes};
+use crate::poll::{Columns, Options, UnsentDeletes, search_path};
 use crate::set_up::PollSource;
 use crate::set_up::facts::polled::was_polled;
 use crate::set_up::plan::subject_of;
+use crate::set_up::step::Lock;
 
 const ACCEPT_INSERT_ORDER: &str =
     "if your writers lock each key before they insert its event, set order_at_commit = false under [poll]";
@@ -31,8 +32,10 @@ const ACCEPT_DELETES: &str = "if nothing deletes unsent rows, set unsent_deletes
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Need {
     Nothing,
-    /// It is missing, disabled or outdated.
+    /// It is missing or disabled.
     Install,
+    /// It is from an earlier release, or for other settings.
+    Replace,
     /// The settings turn it off.
     Drop,
     /// It would be unsafe, for this reason.
@@ -61,8 +64,8 @@ struct Found {
 /// What the catalog says about the table.
 #[derive(Debug)]
 struct Catalog {
-    /// The columns of the partition key that have a built-in type.
-    partition_key: Vec<String>,
+    /// The quoted schemas that the functions in its constraints and indexes may need.
+    schemas: Vec<String>,
     /// A column of a partition key that the relay writes.
     moving_column: Option<String>,
     is_partitioned_by_id: bool,
@@ -74,6 +77,16 @@ struct Catalog {
     owner_may_create: bool,
 }
 
+/// One change to a table's triggers.
+pub(in crate::set_up) struct Change {
+    /// A phrase that starts with a verb.
+    pub(in crate::set_up) description: String,
+    pub(in crate::set_up) sql: String,
+    pub(in crate::set_up) lock: Lock,
+    /// Whether it creates `walpost_order`.
+    pub(in crate::set_up) orders: bool,
+}
+
 /// The state of a table's triggers.
 #[derive(Debug, Clone)]
 pub struct Triggers {
@@ -82,6 +95,8 @@ pub struct Triggers {
     bodies: Bodies,
     needs: Vec<(Trigger, Need)>,
     owner_may_create: bool,
+    /// Whether the table has `walpost_order`. Replacing that drops it first, which needs a stronger lock.
+    has_order: bool,
     /// Whether the user must decide about deletes before the first start.
     awaits_decision: bool,
 }
@@ -97,13 +112,13 @@ impl Triggers {
             Found::read(session, table, Trigger::Deleted),
             Found::read(session, table, Trigger::Truncated),
         )?;
-        let bodies = Bodies::new(&source.outbox, &options, Some(shape), catalog.partition_key.clone());
+        let bodies = Bodies::new(&source.outbox, &options, Some(shape), catalog.schemas.clone());
         let id = options.columns.id.clone();
         let order_need = if !options.orders_at_commit && order.exists {
             Need::Drop
         } else if !wants_order(source) {
             Need::Nothing
-        } else if !(is_own_id(source, shape, &id, &catalog) || order.has_body_of(&bodies, Trigger::Order)) {
+        } else if !(is_own_id(source, shape, &id, &catalog) || order.renumbers_id_of(&bodies)) {
             Need::OwnId
         } else {
             catalog.order_obstacle().map_or_else(|| order.need(&bodies, Trigger::Order), Need::Omit)
@@ -134,6 +149,7 @@ impl Triggers {
             bodies,
             needs,
             owner_may_create: catalog.owner_may_create,
+            has_order: order.exists,
             awaits_decision,
         })
     }
@@ -142,18 +158,31 @@ impl Triggers {
         self.needs.iter().filter(|(_, need)| need == wanted).map(|(trigger, _)| *trigger).collect()
     }
 
-    /// Returns what the table's owner can change, each as a phrase that starts with a verb, and its SQL.
-    pub(in crate::set_up) fn changes(&self) -> Vec<(String, String)> {
+    /// Returns what the table's owner can change.
+    pub(in crate::set_up) fn changes(&self) -> Vec<Change> {
         let table = &self.table;
         let mut changes = Vec::new();
-        let missing = self.with_need(&Need::Install);
-        if !missing.is_empty() {
-            let sql = install(table, &self.bodies, &missing, Since::FirstPoll);
-            changes.push((format!("adds {} to {table}", named(&missing)), sql));
+        for (need, verb, preposition) in [(Need::Install, "adds", "to"), (Need::Replace, "replaces", "on")] {
+            let triggers = self.with_need(&need);
+            if triggers.is_empty() {
+                continue;
+            }
+            let orders = triggers.contains(&Trigger::Order);
+            changes.push(Change {
+                description: format!("{verb} {} {preposition} {table}", named(&triggers)),
+                sql: install(table, &self.bodies, &triggers, Since::FirstPoll),
+                lock: if orders && self.has_order { Lock::All } else { Lock::Writers },
+                orders,
+            });
         }
         let unwanted = self.with_need(&Need::Drop);
         if !unwanted.is_empty() {
-            changes.push((format!("drops {} from {table}", named(&unwanted)), uninstall(table, &unwanted)));
+            changes.push(Change {
+                description: format!("drops {} from {table}", named(&unwanted)),
+                sql: uninstall(table, &unwanted),
+                lock: Lock::All,
+                orders: false,
+            });
         }
         changes
     }
@@ -185,6 +214,11 @@ impl Triggers {
             let problem = format!("the table lacks {} for its settings, so {harms}", named(&missing));
             problems.push((problem, self.run_init()));
         }
+        let outdated = self.with_need(&Need::Replace);
+        if !outdated.is_empty() {
+            let problem = format!("another release or other settings have installed {}", named(&outdated));
+            problems.push((problem, self.run_init()));
+        }
         for (trigger, need) in &self.needs {
             let name = trigger.name();
             let harm = harm(*trigger);
@@ -209,7 +243,7 @@ impl Triggers {
                     ));
                 }
                 Need::OwnId => findings.push(self.foreign_id()),
-                Need::Nothing | Need::Install | Need::Drop | Need::Decision(_) => {}
+                Need::Nothing | Need::Install | Need::Replace | Need::Drop | Need::Decision(_) => {}
             }
         }
         let unwanted = self.with_need(&Need::Drop);
@@ -274,13 +308,14 @@ fn harm(trigger: Trigger) -> &'static str {
 }
 
 /// Returns whether the ID column exists only for walpost: `init` is about to add it, it has walpost's name, or it is
-/// the identity column of walpost's layout.
+/// the identity column of walpost's layout, in a table that has no column with that name.
 fn is_own_id(source: &PollSource, shape: &Table, id: &str, catalog: &Catalog) -> bool {
     let has_column = |name: &str| shape.kind_of(name).is_some();
     if publishes_id(source, id) {
         return false;
     }
-    let has_own_layout = id == "id" && catalog.is_id_identity && REFERENCE_COLUMNS.into_iter().all(has_column);
+    let has_own_layout =
+        id == "id" && catalog.is_id_identity && has_reference_columns(shape) && !has_column(Options::OWN_ID);
     !has_column(id) || has_own_layout || (id == Options::OWN_ID && catalog.has_id_sequence)
 }
 
@@ -326,12 +361,17 @@ impl Found {
         self.body.as_ref().is_some_and(|body| bodies.includes(trigger.function(), body))
     }
 
+    fn renumbers_id_of(&self, bodies: &Bodies) -> bool {
+        self.body.as_ref().is_some_and(|body| bodies.is_renumbered_by(body))
+    }
+
     /// Returns the need of a trigger that is wanted and safe.
     fn need(&self, bodies: &Bodies, trigger: Trigger) -> Need {
         match &self.other_owner {
             Some(role) => Need::FunctionOf(role.clone()),
             None if self.is_inherited => Need::Nothing,
             None if self.is_enabled && self.has_body_of(bodies, trigger) => Need::Nothing,
+            None if self.is_enabled && self.body.is_some() => Need::Replace,
             None => Need::Install,
         }
     }
@@ -344,10 +384,7 @@ impl Catalog {
         written.extend(&options.due_column);
         written.extend(&options.sent_flag);
         let query = format!(
-            "SELECT ARRAY(SELECT attname::text FROM pg_partitioned_table
-                          JOIN pg_attribute ON attrelid = partrelid AND attnum = ANY (partattrs)
-                          JOIN pg_type ON pg_type.oid = atttypid AND typnamespace = 'pg_catalog'::regnamespace
-                          WHERE partrelid = class.oid ORDER BY attname) AS partition_key,
+            "SELECT ARRAY(SELECT name FROM ({schemas}) AS schemas ORDER BY name) AS schemas,
                     {moving_column} AS moving_column, {id_in_key} IS NOT NULL AS is_partitioned_by_id,
                     {update_obstacle} AS update_obstacle, {cascading_key} AS cascading_key,
                     coalesce(attidentity <> '', false) AS is_id_identity,
@@ -358,6 +395,7 @@ impl Catalog {
                         AS owner_may_create
              FROM pg_class AS class LEFT JOIN pg_attribute ON attrelid = class.oid AND attname = {id}
              WHERE class.oid = {oid}",
+            schemas = search_path::schemas(table),
             moving_column = obstacles::in_partition_key(table, &written),
             id_in_key = obstacles::in_partition_key(table, &[id]),
             update_obstacle = obstacles::of_update(table, id),
@@ -370,7 +408,7 @@ impl Catalog {
 
     fn from_row(row: &Row) -> Result<Self, Error> {
         Ok(Self {
-            partition_key: field(row, "partition_key")?,
+            schemas: field(row, "schemas")?,
             moving_column: field(row, "moving_column")?,
             is_partitioned_by_id: field(row, "is_partitioned_by_id")?,
             update_obstacle: field(row, "update_obstacle")?,

@@ -9,7 +9,7 @@ use super::super::{DeadLetter, Limits, Retry};
 use super::{Conversion, pairs};
 use crate::config::field::Field;
 use crate::config::problems::{conflict, out_of_range};
-use crate::config::raw::poll::{AfterPublish, Layout, Mode, Ordering};
+use crate::config::raw::poll::{AfterPublish, Mode, Ordering};
 use crate::config::raw::{self, DlqStoreChoice, StoreKind};
 use crate::config::settings::destination::Destination;
 use crate::config::table_name::MAX_NAME_BYTES;
@@ -40,13 +40,7 @@ impl Conversion<'_> {
         let idle_interval = self.millis(&section.idle_interval_ms, 1, 60_000);
         let batch_rows = section.batch_rows.value.map(|rows| self.count(&section.batch_rows, rows));
         let max_attempts = section.max_attempts.value.map(|attempts| self.count(&section.max_attempts, attempts));
-        // Debezium's `id` is a UUID.
-        let is_debezium = file.outboxes.iter().any(|outbox| outbox.layout.value == Some(Layout::Debezium));
-        let names_id = pairs(&section.columns.value.0).any(|(key, _)| key == "id");
-        if file.source.mode.value == Mode::Poll && is_debezium && !names_id {
-            Options::OWN_ID.clone_into(&mut options.columns.id);
-            options.prefers_integer_id = true;
-        }
+        options.prefers_integer_id = pairs(&section.columns.value.0).all(|(key, _)| key != "id");
         let (columns, statuses) = (&mut options.columns, &mut options.statuses);
         let names = [
             ("id", &mut columns.id),

@@ -13,7 +13,8 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::operations::recovering::backfill;
 use crate::operations::rows::changes;
-use crate::operations::rows::origin::{advance_sequences, is_own};
+use crate::operations::rows::origin::is_own;
+use crate::operations::rows::sequences;
 
 /// Makes the stored progress this server's, and discards what another one recorded. Call it before the checkpoint is
 /// replaced.
@@ -30,7 +31,7 @@ pub(crate) async fn claim(
         apply(sql, settings, Occasion::OtherServer).await?;
         origin::discard(sql, settings.name()).await?;
     }
-    advance_sequences(sql).await?;
+    sequences::advance_own(sql).await?;
     origin::record(sql, settings.name(), server, "").await?;
     changes::observe(sql, settings).await
 }

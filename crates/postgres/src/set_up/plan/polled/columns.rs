@@ -22,7 +22,7 @@ const REWRITES: &str = "which rewrites the table: all its readers and writers wa
 #[derive(Default)]
 struct Changes {
     clauses: Vec<String>,
-    /// The quoted names of the new columns.
+    /// The names of the new columns.
     added: Vec<String>,
     /// The other changes, each as a phrase that starts with a verb.
     others: Vec<String>,
@@ -30,9 +30,8 @@ struct Changes {
 
 impl Changes {
     fn add_column(&mut self, name: &str, definition: &str) {
-        let name = quote_identifier(name);
-        self.clauses.push(format!("ADD COLUMN {name} {definition}"));
-        self.added.push(name);
+        self.clauses.push(format!("ADD COLUMN {} {definition}", quote_identifier(name)));
+        self.added.push(name.to_owned());
     }
 
     fn alter_column(&mut self, name: &str, clause: &str, description: &str) {
@@ -43,7 +42,8 @@ impl Changes {
 
     fn description(&self) -> String {
         let mut parts = Vec::new();
-        match self.added.as_slice() {
+        let added: Vec<String> = self.added.iter().map(|name| quote_identifier(name)).collect();
+        match added.as_slice() {
             [] => {}
             [only] => parts.push(format!("adds the column {only}")),
             several => parts.push(format!("adds the columns {}", several.join(", "))),
@@ -87,7 +87,7 @@ impl TablePlanner<'_> {
         if rewrites {
             description += &format!(", {REWRITES}");
         }
-        self.alter(if rewrites { Lock::Rewrite } else { Lock::All }, &description, &sql);
+        self.alter(if rewrites { Lock::Rewrite } else { Lock::All }, &description, &sql, changes.added.clone());
     }
 
     /// Adds the relay's own columns apart from the ID, and reports those of a wrong type.

@@ -100,8 +100,7 @@ impl<'a> TablePlanner<'a> {
         let sql = Sql::new(self.outbox, self.options, Some(self.shape));
         let mut wanted = Vec::from(Index::partial(&sql));
         if !self.has_id_index() {
-            let definition = format!("({})", sql.columns.id);
-            wanted.insert(0, Index { suffix: ID_INDEX, is_unique: !is_partitioned, definition });
+            wanted.insert(0, Index::on_id(&sql.columns.id, !is_partitioned));
         }
         wanted
     }
