@@ -1,6 +1,7 @@
 //! A burst of dead letters arrives before autovacuum has analyzed the table.
 
 use super::*;
+use crate::support::pages::{pages_of, sql_in_own_session};
 
 /// Large enough that a quadratic plan runs into the statement timeout.
 const KEYS: usize = 15_000;
@@ -15,7 +16,7 @@ fn burst(fixture: &TableFixture) {
             relation_message, insert_message
          FROM walpost.dead_letter, generate_series(2, 2 * {KEYS} + 1) AS n WHERE id = 1 ORDER BY n"
     );
-    fixture.database.psql(&copy).unwrap();
+    sql_in_own_session(&fixture.database, &copy);
 }
 
 #[test]
@@ -60,4 +61,26 @@ fn batch_of_marked_entries_does_not_visit_every_marked_key() {
     assert_eq!(fixture.next().len(), 100);
     let scans = index_scans(&mut fixture) - before;
     assert!(scans < KEYS / 2, "{scans} index scans");
+}
+
+#[test]
+fn parking_reads_few_pages_if_the_statistics_show_pages_without_rows() {
+    const PARKED: u64 = 500;
+    let mut fixture = TableFixture::new("stale_parking");
+    fixture.database.psql("ALTER TABLE walpost.dead_letter SET (autovacuum_enabled = false)").unwrap();
+    fixture.add(&[dead_letter(0, "a", row_error("first"))]);
+    let analyze_without_rows = "CREATE TEMP TABLE kept AS TABLE walpost.dead_letter; DELETE FROM walpost.dead_letter;
+        ANALYZE walpost.dead_letter; INSERT INTO walpost.dead_letter OVERRIDING SYSTEM VALUE TABLE kept";
+    fixture.database.psql(analyze_without_rows).unwrap();
+    burst(&fixture);
+    let end_sessions = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+                        WHERE datname = current_database() AND application_name ~ '^walpost'";
+    fixture.database.psql(end_sessions).unwrap();
+    let parked = Vec::from_iter((0..PARKED).map(|key| dead_letter(100_000 + key, &key.to_string(), Cause::Parked)));
+    let pages = pages_of(&fixture.database, || {
+        let mut store = store_of(&fixture.database, fixture.database.name());
+        fixture.runtime.block_on(store.write(&parked)).unwrap();
+        fixture.database.psql(end_sessions).unwrap();
+    });
+    assert!(pages < 100 * PARKED, "{pages}");
 }

@@ -11,6 +11,7 @@ pub(crate) mod exactly_once;
 pub(crate) mod generated;
 pub(crate) mod lost_slot;
 pub(crate) mod manual;
+pub(crate) mod pages;
 pub(crate) mod polled_table;
 pub(crate) mod polling;
 pub(crate) mod process;

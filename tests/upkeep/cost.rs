@@ -6,6 +6,7 @@ mod growth;
 mod many_outboxes;
 mod many_partitions;
 mod plans;
+mod stale_statistics;
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};

@@ -49,6 +49,7 @@ mod id_order;
 pub(crate) mod indexes;
 pub mod join;
 mod lease;
+mod lock_table;
 pub mod old_snapshot;
 mod paused;
 pub mod progress;

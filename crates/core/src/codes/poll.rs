@@ -75,6 +75,9 @@ section! {
     POLL_ROWS_LEFT_BEHIND = "poll_rows_left_behind" (Lasting):
         "A renamed outbox or a detached partition has unsent rows. Move them to the outbox, or run a relay for that \
          table.";
+    POLL_LOCKS_SCARCE = "poll_locks_scarce" (Lasting):
+        "Polling this many partitions can fill the server's lock table. Drop partitions, or raise \
+         `max_locks_per_transaction`.";
     POLL_TABLE_UNLOGGED = "poll_table_unlogged" (Lasting):
         "A crash or failover would lose the unsent rows. Run `ALTER TABLE … SET LOGGED`.";
     POLL_ROWS_DELETED = "poll_rows_deleted" (Lasting):

@@ -10,6 +10,7 @@ const OF_RELAY: [&str; 7] = ["backfill", "coverage", "coverage_range", "horizon"
 
 /// The roles that can only be a relay's: they own nothing, have no members, belong to no group except those for
 /// monitoring, and can only read and clean outboxes. A privilege to insert can also be a column's, or that of `PUBLIC`.
+/// A privilege on a column's sequence counts as one on its table.
 /// With $2, a role may own the objects in the schema `walpost`, as it does after the short migration.
 const ROLES: &str = "
 SELECT DISTINCT grantee::regrole::text
@@ -25,9 +26,12 @@ WHERE own.oid = to_regclass('walpost.publisher') AND privilege_type = 'INSERT' A
   AND NOT EXISTS (SELECT FROM pg_auth_members WHERE member = grantee AND NOT pg_has_role('pg_monitor', roleid, 'MEMBER'))
   AND NOT EXISTS (SELECT FROM pg_class c WHERE relnamespace <> own.relnamespace AND relkind IN ('r', 'p', 'v')
                     AND has_any_column_privilege(r.oid, c.oid, 'INSERT'))
-  AND NOT EXISTS (SELECT FROM pg_class c, aclexplode(c.relacl) AS other
-                  WHERE other.grantee = r.oid AND relnamespace <> own.relnamespace
-                    AND format('%s.%I', relnamespace::regnamespace, relname) <> ALL (string_to_array($1, ', ')))";
+  AND NOT EXISTS (SELECT FROM pg_class c, aclexplode(c.relacl) AS other, pg_class AS used
+                  WHERE other.grantee = r.oid AND c.relnamespace <> own.relnamespace
+                    AND used.oid = coalesce((SELECT refobjid FROM pg_depend
+                                             WHERE (classid, objid, refclassid) = (c.tableoid, c.oid, c.tableoid)
+                                               AND c.relkind = 'S' LIMIT 1), c.oid)
+                    AND format('%s.%I', used.relnamespace::regnamespace, used.relname) <> ALL (string_to_array($1, ', ')))";
 
 /// Whether the relay's last operation is an unfinished removal, and the relay has not started since.
 const WAS_INTERRUPTED: &str = "

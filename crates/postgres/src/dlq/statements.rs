@@ -9,6 +9,7 @@
 //! - An update tests the state with `NOT IN`, which matches no partial index, so the primary key finds the rows.
 //!   `IS TRUE` does the same for the test of the relay.
 //! - A lookup of one queue uses a range and orders by `queue, id`. With `=` the planner may walk the primary key.
+//!   The session discourages sorts, so a statement must not order the table's rows by `id` alone unless it names them.
 
 use super::row::COLUMNS;
 
@@ -258,7 +259,7 @@ pub(super) fn marked(blocking: Blocking) -> String {
              UNION ALL
              (SELECT id FROM walpost.dead_letter
               WHERE relay = $1 AND {IS_MARKED} AND queue IS NULL
-              ORDER BY id LIMIT $2::bigint)
+              ORDER BY queue, id LIMIT $2::bigint)
              ORDER BY id LIMIT $2::bigint
          ), selected AS (
              SELECT id FROM ready

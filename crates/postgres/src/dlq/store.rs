@@ -183,6 +183,8 @@ impl DlqTable {
                 self.written_lsn = None;
                 let session = Session::connect(&self.connection, STATEMENT_TIMEOUT).await?;
                 session.commit_durably().await?;
+                // This ties each lookup of a queue to the index that has its order, whatever the statistics say.
+                session.set(&[("enable_sort", "off")]).await?;
                 Ok(session)
             }
         }

@@ -13,6 +13,7 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
 use crate::objects::outboxes::{ID_INDEX, REFERENCE_COLUMNS};
+use crate::poll::sql::{NO_SORT, highest};
 
 const OF_OWN_TABLES: &str = "
 SELECT oid FROM pg_class
@@ -123,11 +124,14 @@ async fn read(session: &Session, row: &Row) -> Result<Sequence, Error> {
     let id: &str = field(row, "id")?;
     // The sequence is read after the snapshot is taken, so it is never behind a row that it has numbered.
     let query = format!(
-        "SELECT max({id})::int8 FROM {table} HAVING max({id}) > (SELECT last_value - (NOT is_called)::int FROM {name})"
+        "{NO_SORT}; SELECT highest FROM {} AS ids (highest)
+         WHERE highest > (SELECT last_value - (NOT is_called)::int FROM {name})",
+        highest(table, id)
     );
-    let position = match session.query_values::<i64>(&query, &[]).await?.pop() {
+    let position = match session.text_rows(&query).await?.pop() {
         None => Position::Ahead,
-        Some(highest) => {
+        Some(found) => {
+            let highest: i64 = found.parse("highest")?;
             // Writers may have passed that number by the time the statement runs.
             let statement =
                 format!("SELECT setval({}, greatest({highest}, last_value)) FROM {name}", quote_literal(&name));

@@ -74,6 +74,10 @@ async fn operating_hazards(session: &Session, table: &PolledTable, subject: &str
         findings.push(Finding::warning(codes::POLL_INDEX_UNUSED, subject, message, remedy));
     }
 
+    if table.sql.is_partitioned {
+        findings.extend(super::lock_table::finding(session, table, subject).await?);
+    }
+
     if let Some(holder) = super::old_snapshot::old_snapshot(session, table).await? {
         let message = format!("{holder} holds an old snapshot, which makes each read of the outbox slower");
         findings.push(Finding::warning(

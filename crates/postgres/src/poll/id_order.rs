@@ -4,7 +4,7 @@ use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 
-use super::sql::{Sql, with_partitions};
+use super::sql::{NO_SORT, Sql, highest, with_partitions};
 use super::{Options, PolledTable};
 use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
@@ -90,9 +90,9 @@ async fn restarts_after(session: &Session, sequence: &str, id: i64) -> Result<bo
 async fn highest_id_ahead_of(session: &Session, table: &PolledTable, sequence: &str) -> Result<Option<TextRow>, Error> {
     let Sql { table, columns, .. } = &table.sql;
     let query = format!(
-        "SELECT highest FROM (SELECT max({}) AS highest FROM {table}) AS ids
+        "{NO_SORT}; SELECT highest FROM {} AS ids (highest)
          WHERE highest > coalesce(pg_sequence_last_value({}::regclass), 0)",
-        columns.id,
+        highest(table, &columns.id),
         quote_literal(sequence)
     );
     Ok(session.text_rows(&query).await?.pop())

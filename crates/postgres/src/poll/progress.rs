@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use walpost_core::poll::BUCKETS;
 
-use super::sql::{Sql, buckets, with_partitions};
+use super::sql::{NO_SORT, Sql, buckets, highest, with_partitions};
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
@@ -25,7 +25,8 @@ impl Committed {
     /// Describes the rows of this moment.
     pub async fn now(session: &Session, table: &PolledTable) -> Result<Self, Error> {
         let Sql { table, columns: Columns { id, .. }, .. } = &table.sql;
-        let query = format!("SELECT coalesce(max({id}), 0) AS last_id, clock_timestamp() AS clock FROM {table}");
+        let last_id = highest(table, id);
+        let query = format!("{NO_SORT}; SELECT coalesce({last_id}, 0) AS last_id, clock_timestamp() AS clock");
         let row = session.text_row(&query).await?;
         let clock = format!("timestamptz {}", quote_literal(&row.string("clock")?));
         Ok(Self { last_id: row.parse("last_id")?, clock })

@@ -6,7 +6,7 @@
 use walpost_core::time::Timestamp;
 
 use super::PolledTable;
-use super::sql::{Sql, array, opaque};
+use super::sql::{NO_SORT, Sql, array, opaque};
 use super::time::TimeColumn;
 use crate::client::error::Error;
 use crate::client::long_reads;
@@ -107,7 +107,7 @@ impl Pruning<'_> {
         );
         self.session.begin().await?;
         let take_turn = format!(
-            "SET LOCAL lock_timeout = '60s';
+            "SET LOCAL lock_timeout = '60s'; {NO_SORT};
              SELECT pg_advisory_xact_lock(hashtext('walpost poll prune'), hashtext({name}));
              SAVEPOINT reading"
         );

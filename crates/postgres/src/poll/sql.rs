@@ -40,7 +40,7 @@ pub(super) const LONG_WAIT: &str = "SET LOCAL lock_timeout = '1s'";
 pub(super) const SHORT_WAIT: &str = "SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s'";
 
 /// Ties a kept plan to the index that has its order, even if it is made while the table is small.
-pub(super) const NO_SORT: &str = "SET LOCAL enable_sort = off";
+pub(crate) const NO_SORT: &str = "SET LOCAL enable_sort = off";
 
 /// How often a change waits a second for a lock before it fails.
 const LOCK_ATTEMPTS: u32 = 30;
@@ -352,6 +352,12 @@ pub(super) fn version(writer: &str) -> String {
 /// Returns a query for the OIDs of a table and of its partitions. Unlike `pg_partition_tree`, it takes no lock.
 pub(crate) fn with_partitions(table: &TableName) -> String {
     format!("SELECT relid AS oid FROM ({}) AS tree", partition_tree(&oid_of(table)))
+}
+
+/// Returns a subquery for a column's highest value. Run it after [`NO_SORT`]. With statistics that show an empty table,
+/// `max` reads the whole index.
+pub(crate) fn highest(table: &str, column: &str) -> String {
+    format!("(SELECT {column} FROM {table} ORDER BY {column} DESC LIMIT 1)")
 }
 
 /// Returns an array literal of type `int8[]`.

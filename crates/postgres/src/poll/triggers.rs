@@ -126,7 +126,8 @@ impl Function {
         let name = self.name(table);
         let settings = match self {
             Self::Order => order::SETTINGS,
-            Self::Removal => "SET TimeZone = 'UTC'",
+            // Statistics from the time of a backlog would make a TRUNCATE read all sent rows.
+            Self::Removal => "SET TimeZone = 'UTC' SET enable_seqscan = off SET jit = off",
         };
         format!(
             "walpost.{name}() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER

@@ -167,7 +167,7 @@ pub(super) struct Serial {
 /// Finds the table's serial column.
 ///
 /// `now()` gives all rows of a transaction the same time, and an update changes a row's `cmin` and `ctid`. Only such a
-/// column still shows the order of the inserts.
+/// column still shows the order of the inserts. Poll mode's own one goes first, because it has the order of the commits.
 pub(super) async fn serial_column(session: &Session, table: &Table) -> Result<Option<Serial>, Error> {
     // The column either owns its sequence, or its default uses one.
     const SERIAL: &str = "
@@ -181,7 +181,7 @@ FROM (SELECT objid AS sequence, refobjsubid AS column_number FROM pg_depend
 JOIN pg_sequence s ON s.seqrelid = used.sequence
 JOIN pg_attribute a ON a.attrelid = $1 AND a.attnum = used.column_number
 WHERE s.seqincrement > 0 AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
-ORDER BY a.attnum LIMIT 1";
+ORDER BY a.attname <> 'walpost_id', a.attnum LIMIT 1";
     let rows = session.query_prepared(SERIAL, &[&table.id]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     Ok(Some(Serial { name: field(row, "name")?, is_cached: field(row, "is_cached")? }))

@@ -3,6 +3,7 @@
 use walpost_core::connect::postgres_text::Kind;
 
 use walpost_postgres::objects::outboxes::REFERENCE_COLUMNS;
+use walpost_postgres::poll::Options;
 
 use super::choice::sql_name;
 use super::draft::{Draft, listed};
@@ -78,7 +79,9 @@ impl<'a> Outbox<'a> {
     /// Returns the column that orders the existing rows.
     pub(super) fn order_column(&self) -> Option<&str> {
         let integer_key = self.facts.primary_key().filter(|key| self.facts.is_integer(key));
-        self.mapping.order_by.as_deref().or(self.facts.serial.as_deref()).or(integer_key).or(self.time_column())
+        let own_id = self.facts.is_integer(Options::OWN_ID).then_some(Options::OWN_ID);
+        let number = own_id.or(self.facts.serial.as_deref()).or(integer_key);
+        self.mapping.order_by.as_deref().or(number).or(self.time_column())
     }
 
     /// Names the columns that seem to delay or cancel a row. Poll mode asks about them with the existing rows.
@@ -98,6 +101,7 @@ impl<'a> Outbox<'a> {
         if self.mapping.layout.is_some() {
             used.extend(REFERENCE_COLUMNS);
         }
+        used.push(Options::OWN_ID);
         used.extend(poll::own_due_column(self.facts));
         if request.is_polling || request.with_backfill {
             used.extend(self.state.as_ref().map(|state| state.column.as_str()));

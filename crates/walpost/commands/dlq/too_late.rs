@@ -155,6 +155,7 @@ impl<'a> PendingDrop<'a> {
         let mut fewest = usize::MAX;
         let mut answered_at = Instant::now();
         loop {
+            let started_at = Instant::now();
             let is_running = self.relay.may_be_running().await;
             admin.catch_up().await?;
             if !is_running {
@@ -168,7 +169,8 @@ impl<'a> PendingDrop<'a> {
             if unanswered.is_empty() || answered_at.elapsed() >= MAX_WAIT {
                 return Ok(unanswered);
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            // Each round lists all open entries, so a large DLQ gets longer pauses.
+            tokio::time::sleep(POLL_INTERVAL.max(4 * started_at.elapsed())).await;
         }
     }
 }

@@ -53,7 +53,7 @@ impl Harms {
         }
         let command = Extras { confirmed: vec![name], ..extras.clone() }.command();
         for replica in &replicas {
-            harms.findings.push(stopped_replica(replica, &command));
+            harms.findings.push(stopped_replica(replica, &command, extras.is_partitioned));
             harms.replica_sql += &replica_sql(replica);
         }
         if let Some(outbox) = settings.outboxes().first()
@@ -73,12 +73,15 @@ impl Harms {
     }
 }
 
-fn stopped_replica(Replica { publication, slots, .. }: &Replica, command: &str) -> Finding {
+fn stopped_replica(Replica { publication, slots, .. }: &Replica, command: &str, is_partitioned: bool) -> Finding {
     let message = "nothing was changed, because the set-up would stop a logical replica for all its tables";
-    let cause = format!(
+    let mut cause = format!(
         "the publication would send tables or columns that its subscribers lack, and these slots may belong to one: {}",
         slots.join(", ")
     );
+    if is_partitioned {
+        cause += ". With --partitioned, a subscriber also needs the partition of each day, which the SQL lacks";
+    }
     let hint =
         Hint::new("`init` prints the SQL that each subscriber needs first. After that, or if there is none, run: ");
     Finding::error(codes::INIT_BREAKS_REPLICA, format!("publication {publication}"), message, hint.walpost(command))

@@ -48,8 +48,8 @@ pub(crate) const KEEP_IDS: &str = "walpost.keep_ids";
 pub(super) fn condition(table: &TableName) -> String {
     let setting = setting(table);
     format!(
-        "CASE WHEN current_setting('{KEEP_IDS}', true) = 'on' THEN false ELSE set_config('{setting}',
-        (concat('0', current_setting('{setting}', true))::int8 + 1)::text, true) IS NOT NULL END"
+        "CASE WHEN lower(current_setting('{KEEP_IDS}', true)) IN ('on', 'true', '1') THEN false
+        ELSE set_config('{setting}', (concat('0', current_setting('{setting}', true))::int8 + 1)::text, true) IS NOT NULL END"
     )
 }
 

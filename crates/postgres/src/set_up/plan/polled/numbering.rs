@@ -174,6 +174,12 @@ PERFORM setval({sequence}, start)",
         let table = format!("{only}{}", quote_table(&self.outbox.table));
         let id = quote_identifier(&self.options.columns.id);
         let key = RowKey::of(&self.shape.identity);
+        // With statistics that show an empty table, each batch would read the whole primary key. The ID is left out,
+        // because its values are about to change.
+        let mut analyze = String::new();
+        if let Some(column) = self.shape.identity.first() {
+            analyze = format!("\nANALYZE {} ({});", quote_table(&self.outbox.table), quote_identifier(column));
+        }
         // The lock timeout ends before PostgreSQL looks for a deadlock, and fails the application's transaction.
         let settings = format!(
             "SET LOCAL search_path = pg_catalog; SET LOCAL row_security = off; SET LOCAL lock_timeout = '100ms';
@@ -183,7 +189,7 @@ PERFORM setval({sequence}, start)",
         );
         let statements = format!(
             "COMMIT;
-SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+SET TRANSACTION ISOLATION LEVEL READ COMMITTED;{analyze}
 LOOP
     SET LOCAL search_path = pg_catalog; SET LOCAL row_security = off;
     SELECT seqstart INTO walpost_start FROM pg_sequence WHERE seqrelid = {sequence}::regclass;
