@@ -67,6 +67,7 @@ fn every_finding_of_the_relay_is_passing_or_lasting() {
         "checks/context.rs",
         "operations/monitoring/endpoint.rs",
         "operations/recovering/lost_slot/analysis.rs",
+        "operations/setting_up/neighbours.rs",
         "operations/checking/trial.rs",
         "operations/checking/trial/",
         // Its `error` is that of a row.

@@ -61,7 +61,9 @@ impl Setup {
             format!("sequence public.outbox_walpost_id_seq: owner {OWNER}"),
         ]);
         if self.arguments.contains(&"--grant-to") {
-            lines.insert("sequence public.outbox_walpost_id_seq: grant SELECT, UPDATE to relay".to_owned());
+            for column in ["id", "walpost_id"] {
+                lines.insert(format!("sequence public.outbox_{column}_seq: grant SELECT, UPDATE to relay"));
+            }
         }
         for line in released {
             let is_index = line.contains("CREATE INDEX outbox_walpost_");

@@ -408,6 +408,31 @@ fn a_function_that_relies_on_the_search_path_fails_neither_the_trigger_nor_the_m
 }
 
 #[test]
+fn such_a_function_may_be_in_another_schema_and_use_a_third() {
+    let helper_elsewhere = "ALTER FUNCTION is_number SET SCHEMA shop; ALTER DATABASE {} SET search_path = public, shop";
+    let both_elsewhere = "ALTER FUNCTION is_number SET SCHEMA shop; ALTER FUNCTION is_valid SET SCHEMA shop";
+    for change in [helper_elsewhere, both_elsewhere] {
+        let rig = Polling::ready("commit_order_schemas");
+        let change = change.replace("{}", &rig.value("SELECT quote_ident(current_database())"));
+        rig.sql(&format!(
+            "{VALIDATOR}; ALTER TABLE outbox ADD CHECK (is_valid(payload)); CREATE SCHEMA shop; {change}"
+        ));
+        call(&rig, "init").assert_success();
+        let insert = |number| format!("SET search_path = public, shop; {}", event(number));
+        overtake(&rig.database.url(), &insert(2), &insert(1), "COMMIT");
+        call(&rig, "run --drain").assert_success();
+        assert_eq!(rig.numbers(), [1, 2], "{change}");
+    }
+}
+
+#[test]
+fn a_database_that_hides_set_config_gets_no_trigger_that_calls_it() {
+    let rig = adopting("commit_order_hardened", "; REVOKE EXECUTE ON FUNCTION set_config FROM PUBLIC");
+    call(&rig, "init").assert_said(0, &[&format!("{OMITTED} … set_config")]);
+    assert_eq!(order_triggers(&rig), "0");
+}
+
+#[test]
 fn the_trigger_searches_no_schema_in_which_other_roles_can_create_objects() {
     let rig =
         adopting("commit_order_open", &format!("; {VALIDATOR}; ALTER TABLE outbox ADD CHECK (is_valid(payload))"));

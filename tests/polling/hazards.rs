@@ -32,7 +32,8 @@ fn unsent_rows_in_a_renamed_outbox_are_reported() {
     let rig = Polling::ready("poll_renamed");
     rig.write(1, 1, 1);
     rig.sql("ALTER TABLE outbox RENAME TO former; CREATE TABLE outbox (LIKE former INCLUDING ALL EXCLUDING INDEXES)");
-    rig.sql("ALTER INDEX outbox_walpost_ready RENAME TO a; DROP INDEX outbox_walpost_timed, outbox_walpost_blocking");
+    rig.sql("ALTER INDEX outbox_walpost_ready RENAME TO a");
+    rig.sql("DROP INDEX outbox_walpost_id, outbox_walpost_timed, outbox_walpost_blocking");
     rig.call(&["init"]).assert_said(0, &["[poll_rows_left_behind] … public.former"]);
     rig.sql("UPDATE former SET status = 'sent'");
     assert!(!rig.call(&["check"]).output.contains("poll_rows_left_behind"));

@@ -22,7 +22,7 @@ CREATE TABLE newer_0 PARTITION OF newer FOR VALUES WITH (MODULUS 2, REMAINDER 0)
 /// Counts the rows whose time is before that of the previous ID.
 const MISPLACED: &str = "
 SELECT count(*) FILTER (WHERE occurred_at < previous)
-FROM (SELECT occurred_at, lag(occurred_at) OVER (ORDER BY id) AS previous FROM outbox) AS rows";
+FROM (SELECT occurred_at, lag(occurred_at) OVER (ORDER BY walpost_id) AS previous FROM outbox) AS rows";
 
 fn create_table(rig: &Polling, is_partitioned: bool) {
     if is_partitioned {
@@ -45,8 +45,8 @@ fn insert_shuffled(rig: &Polling, rows: u32) {
 fn assert_numbered_by_time(rig: &Polling) {
     rig.sql("INSERT INTO outbox (payload) VALUES ('after init')");
     assert_eq!(rig.value(MISPLACED), "0");
-    assert_eq!(rig.value("SELECT count(DISTINCT id) = count(*) FROM outbox"), "t");
-    assert_eq!(rig.value("SELECT min(id) > 0 FROM outbox"), "t");
+    assert_eq!(rig.value("SELECT count(DISTINCT walpost_id) = count(*) FROM outbox"), "t");
+    assert_eq!(rig.value("SELECT min(walpost_id) > 0 FROM outbox"), "t");
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn writers_go_on_beside_the_numbering_and_an_interrupted_one_resumes() {
         rig.sql(&format!(
             "ALTER DATABASE {name} SET default_transaction_isolation = 'repeatable read';
              CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
-                 AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(1) WHERE to_jsonb(NEW) -> ''id'' = ''1500'';
+                 AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(1) WHERE to_jsonb(NEW) -> ''walpost_id'' = ''1500'';
                      RETURN NEW; END';
              CREATE TRIGGER pause BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION pause(){key}"
         ));
@@ -92,9 +92,12 @@ fn writers_go_on_beside_the_numbering_and_an_interrupted_one_resumes() {
                          AND state = 'active' AND starts_with(query, '/* walpost setup */ DO')";
         while_locked(&rig.database, "SELECT pg_advisory_xact_lock(1)", || {
             let init = rig.walpost.begin(&["init"]).unwrap();
-            rig.wait_for_count("(to_jsonb(outbox) ->> 'id')::int > 0", 999);
+            rig.wait_for_count("(to_jsonb(outbox) ->> 'walpost_id')::int > 0", 999);
             rig.sql("SET lock_timeout = '2s'; INSERT INTO outbox (payload) VALUES ('new')");
-            rig.sql("BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE outbox SET event_type = 'Moved' WHERE id = 0; END");
+            rig.sql(
+                "BEGIN ISOLATION LEVEL READ COMMITTED;
+                 UPDATE outbox SET event_type = 'Moved' WHERE walpost_id = 0; END",
+            );
             rig.sql(&format!("SELECT pg_cancel_backend(pid) {numbering}"));
             assert_ne!(init.wait(LIMIT).unwrap().code(), Some(0));
         });
@@ -114,7 +117,7 @@ fn a_plain_sequence_numbers_the_rows_and_a_pooled_one_does_not() {
              SELECT n, now() - n * interval '1 s' FROM generate_series(1, 3) AS n"
         ));
         rig.init();
-        assert_eq!(rig.value("SELECT string_agg(payload, ' ' ORDER BY id) FROM outbox"), expected);
+        assert_eq!(rig.value("SELECT string_agg(payload, ' ' ORDER BY walpost_id) FROM outbox"), expected);
     }
 }
 
@@ -137,7 +140,7 @@ fn debeziums_layout_takes_walpost_id_unless_its_id_is_an_integer() {
 
 #[test]
 fn restarted_sequence_is_behind_only_if_its_next_value_is_taken() {
-    let rig = Polling::ready("numbering_restart");
+    let rig = Polling::ordered_by_primary_key("numbering_restart");
     rig.write(1, 10, 1);
     for (next, is_behind) in [(10, true), (11, false)] {
         rig.sql(&format!("ALTER TABLE outbox ALTER id RESTART {next}"));
@@ -160,7 +163,7 @@ fn rows_that_a_policy_hides_stop_the_numbering_with_a_hint() {
     rig.set("source", "url", &toml_string(&url));
     call(&rig, "init").assert_said(4, &["row-level security"]);
     assert_eq!(
-        rig.value("SELECT count(*) FROM pg_attribute WHERE attrelid = 'outbox'::regclass AND attname = 'id'"),
+        rig.value("SELECT count(*) FROM pg_attribute WHERE attrelid = 'outbox'::regclass AND attname = 'walpost_id'"),
         "0"
     );
 }

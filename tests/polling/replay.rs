@@ -39,7 +39,8 @@ fn replays_sent_rows_from_the_table_and_the_archive() {
     rig.write(1, 6, 1);
     rig.sql("UPDATE outbox SET status = 'sent' WHERE id IN (2, 3); UPDATE outbox SET status = 'sent' WHERE id = 1");
     rig.sql("UPDATE outbox SET status = 'dead' WHERE id IN (4, 5)");
-    call("replay --since 1h --yes").assert_said(0, &["ordered by id", "1 row: not published", "2 rows: in the DLQ"]);
+    call("replay --since 1h --yes")
+        .assert_said(0, &["ordered by walpost_id", "1 row: not published", "2 rows: in the DLQ"]);
     assert_eq!(call("tail --last 9 --no-follow").records().unwrap().len(), 6);
     let directory = Scratch::new("archive").unwrap();
     let archive = format!("--yes --archive {}", directory.path().display());

@@ -56,7 +56,7 @@ fn init_numbers_existing_rows_by_their_time() {
     );
     rig.call(&["init"]).assert_said(0, &["numbers the rows"]);
     rig.sql("INSERT INTO outbox (payload) VALUES (4)");
-    assert_eq!(rig.value("SELECT string_agg(payload, ',' ORDER BY id) FROM outbox"), "1,2,3,4");
+    assert_eq!(rig.value("SELECT string_agg(payload, ',' ORDER BY walpost_id) FROM outbox"), "1,2,3,4");
     assert!(!rig.call(&["check"]).output.says("[poll_id_order]"));
 }
 

@@ -18,9 +18,9 @@ fn documented_sql(text: &str) -> &'static str {
 
 fn to_wal(rig: &mut Polling, poller: Relay) -> Relay {
     poller.stop(LIMIT).unwrap().assert_success();
-    let backfill = r#"order_by = "id", where = "status <> 'sent'""#;
-    // The page's file is for the layout `debezium`, and its text has the column of this table's layout.
-    assert!(PAGE.contains(r#"`order_by` to `"id"`"#) && PAGE.contains(r#"where = "status <> 'sent'""#));
+    let keys = [r#"order_by = "walpost_id""#, r#"where = "status <> 'sent'""#];
+    assert!(keys.iter().all(|key| PAGE.contains(key)));
+    let backfill = keys.join(", ");
     rig.configure(|config| {
         config.outbox_key("backfill", &format!("{{ {backfill} }}")).set("source", "mode", r#""wal""#)
     });

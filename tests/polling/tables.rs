@@ -49,8 +49,10 @@ fn table_with_its_own_names_and_enums_needs_only_the_printed_sql() {
 fn debezium_table_gets_an_order_column_and_keeps_its_records() {
     let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_debezium", &[]);
     rig.sql(include_str!("../../migrations/0002_outbox.sql"));
-    rig.call(&["init"]).assert_said(4, &["[column_missing] … aggregate_id", "[poll_column_type] … id"]);
-    rig.configure(|config| config.outbox_key("layout", r#""debezium""#).set("poll.columns", "id", r#""position""#));
+    rig.call(&["init"]).assert_said(4, &["[column_missing] … aggregate_id"]);
+    rig.configure(|config| config.outbox_key("layout", r#""debezium""#).set("poll.columns", "id", r#""id""#));
+    rig.call(&["init"]).assert_said(4, &["[poll_column_type] … id"]);
+    rig.configure(|config| config.set("poll.columns", "id", r#""position""#));
     rig.call(&["init", "--with-enqueue"]).assert_said(0, &["[poll_rows_pending]"]);
     rig.sql("SELECT walpost.enqueue('order', 'k' || n % 2, 'E', to_jsonb(n)) FROM generate_series(1, 50) AS n");
     let _relay = rig.start_polling();

@@ -1,5 +1,7 @@
 //! `init` names what it would break before it changes anything, and asks nothing in an ordinary database.
 
+use std::collections::BTreeSet;
+
 use walpost_testkit::relay::Ended;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
@@ -47,6 +49,7 @@ fn follow_hint(rig: &Rig, refusal: &Ended) -> Ended {
 #[test]
 fn a_logical_replica_keeps_following_after_the_printed_sql() {
     let postgres = Postgres::builder().setting("wal_retrieve_retry_interval", "100ms").start().unwrap();
+    let mut names = BTreeSet::new();
     for (mode, tables) in [("wal", "ALL TABLES"), ("poll", "ALL TABLES"), ("poll", "TABLE outbox, orders")] {
         let mut rig = Rig::empty_on(postgres.endpoint(), shared_kafka(), "replicated");
         rig.configure(|config| config.stdout().outbox("public.outbox", &[]));
@@ -74,6 +77,10 @@ fn a_logical_replica_keeps_following_after_the_printed_sql() {
             assert_asks(&rig, "run", &question);
         }
         let refusal = assert_asks(&rig, "init --with-enqueue", &question);
+        if tables == "ALL TABLES" {
+            let (_, name) = refusal.log.trim_end().rsplit_once("--confirm ").unwrap();
+            names.insert(name.split_whitespace().next().unwrap().to_owned());
+        }
         replica.sql(&refusal.output);
         follow_hint(&rig, &refusal).assert_success();
 
@@ -83,6 +90,7 @@ fn a_logical_replica_keeps_following_after_the_printed_sql() {
         call(&rig, "init").assert_success();
         replica.sql("DROP SUBSCRIPTION reports");
     }
+    assert_eq!(names.len(), 2, "one name confirms the tables of both modes");
 }
 
 #[test]
@@ -113,9 +121,11 @@ fn sql_that_copies_whole_rows_is_named_before_a_column_is_added() {
     let refusal = assert_asks(&rig, "init --with-enqueue", &question);
 
     // The confirmation covers only what was named.
-    rig.sql("CREATE TABLE old_events (LIKE outbox)");
+    rig.sql("CREATE TABLE old_events (moved_at timestamptz, LIKE outbox)");
     let refusal = follow_hint(&rig, &refusal);
     refusal.assert_said(4, &["public.old_events"]);
+    // The name stays valid when the user corrects a function, as the hint asks.
+    rig.sql("DROP FUNCTION add_event");
     follow_hint(&rig, &refusal).assert_success();
     assert_eq!(rig.value("SELECT count(*) > 0 FROM pg_proc WHERE proname = 'enqueue'"), "t");
     call(&rig, "init").assert_said(0, &["already set up"]);

@@ -1,7 +1,7 @@
 //! An `init` that fails leaves no slot, several of them wait for each other, and one after a move advances the ID.
 
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
-use walpost_testkit::servers::{PgBouncer, shared_postgres};
+use walpost_testkit::servers::{PgBouncer, Postgres, shared_kafka, shared_postgres};
 
 use super::{COLUMNS, printing};
 use crate::support::events::call;
@@ -91,4 +91,18 @@ fn the_application_can_write_again_after_a_move_that_copies_no_sequences() {
     shop.call_as(Role::Owner, &["repair", "--restored", "--grant-to", "walpost", "--yes"]).unwrap().assert_success();
     shop.insert(ROUTE, "k", "1").unwrap();
     leave_sequence_behind();
+}
+
+#[test]
+fn the_relays_role_also_advances_the_primary_key_of_walposts_layout() {
+    let shop = Ordinary::prepare_long_form(WALPOST.as_ref(), Mode::Poll, Postgres::builder(), shared_kafka()).unwrap();
+    for command in [&["repair", "--restored", "--yes"][..], &["run", "--drain"]] {
+        shop.insert(ROUTE, "k", "1").unwrap();
+        shop.sql(Role::Owner, "ALTER SEQUENCE outbox_id_seq RESTART; ALTER SEQUENCE outbox_walpost_id_seq RESTART")
+            .unwrap();
+        shop.call(command).unwrap().assert_success();
+        shop.insert(ROUTE, "k", "1").unwrap();
+    }
+    let short = shop.call(&["config", "sql", "--short", "--with-outbox", "--grant-to", "walpost"]).unwrap();
+    assert!(short.output.contains(r#"SEQUENCE "public"."outbox_id_seq", "public"."outbox_walpost_id_seq""#));
 }

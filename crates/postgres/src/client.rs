@@ -4,6 +4,7 @@ pub mod connection;
 pub mod error;
 pub mod identifier;
 pub mod long_reads;
+pub(crate) mod planner;
 pub(crate) mod protection;
 pub(crate) mod replication;
 pub(crate) mod server_time;

@@ -80,7 +80,6 @@ use walpost_core::rows::Reason;
 use walpost_core::table::description::ColumnDescription;
 
 use crate::admin::inspect::Table;
-use crate::objects::outboxes::has_reference_columns;
 use crate::row_state::StateSql;
 
 /// The column for the other states, if the table's own boolean or time says whether a row is sent.
@@ -167,7 +166,7 @@ impl Options {
     #[must_use]
     pub fn id_of(&self, shape: &Table) -> &str {
         let is_integer = |name| shape.kind_of(name).is_some_and(Kind::is_integer);
-        let has_own_id = is_integer(Self::OWN_ID) && has_reference_columns(shape);
+        let has_own_id = is_integer(Self::OWN_ID) && shape.has_reference_columns();
         if self.prefers_integer_id && is_integer("id") && !has_own_id { "id" } else { &self.columns.id }
     }
 

@@ -76,7 +76,10 @@ pub(crate) async fn init(settings: Settings, extras: Extras, is_dry_run: bool) -
     match progress {
         Progress::Complete => finish(&settings, None).await?,
         Progress::Undecided(refusal) => finish(&settings, Some(&refusal)).await?,
-        Progress::LeftToRelay => output::report(Hint::new("Next: with the URL of that role, run: ").walpost("init")),
+        Progress::LeftToRelay => {
+            let command = Extras { older_rows: extras.older_rows, ..Extras::default() }.command();
+            output::report(Hint::new("Next: with the URL of that role, run: ").walpost(command));
+        }
     }
     Ok(Exit::Success)
 }

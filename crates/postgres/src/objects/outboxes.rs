@@ -3,7 +3,6 @@
 use sha2::{Digest as _, Sha256};
 use walpost_core::table::TableName;
 
-use crate::admin::inspect::Table;
 use crate::client::identifier::quote_table;
 
 /// The table with Debezium's columns.
@@ -51,14 +50,9 @@ pub(crate) fn short_hash(text: &str) -> String {
     format!("{:08x}", u32::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()))
 }
 
-/// Returns the name that PostgreSQL gives the sequence of the column `walpost_id`.
-pub(crate) fn id_sequence(table: &TableName) -> TableName {
-    TableName { schema: table.schema.clone(), table: name_with(table, "_walpost_id_seq") }
-}
-
-/// Returns whether a table has all columns of walpost's layout.
-pub(crate) fn has_reference_columns(shape: &Table) -> bool {
-    REFERENCE_COLUMNS.into_iter().all(|name| shape.kind_of(name).is_some())
+/// Returns the name that PostgreSQL gives the sequence of an identity column with a short name.
+pub(crate) fn sequence_of(table: &TableName, column: &str) -> TableName {
+    TableName { schema: table.schema.clone(), table: name_with(table, &format!("_{column}_seq")) }
 }
 
 /// Returns a migration for another table than `public.outbox`.

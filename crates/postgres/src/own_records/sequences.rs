@@ -11,9 +11,9 @@ use walpost_core::table::TableName;
 
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
+use crate::client::planner::{NO_SORT, highest};
 use crate::client::sql::{Session, field};
 use crate::objects::outboxes::{ID_INDEX, REFERENCE_COLUMNS};
-use crate::poll::sql::{NO_SORT, highest};
 
 const OF_OWN_TABLES: &str = "
 SELECT oid FROM pg_class

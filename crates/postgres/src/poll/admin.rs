@@ -6,13 +6,14 @@ use walpost_core::continuity::Period;
 use walpost_core::dlq::admin::{CauseKind, Filter, State, TimeBound};
 use walpost_core::poll::BUCKETS;
 
-use super::sql::{NO_SORT, Sql, array, opaque};
+use super::sql::{Sql, array, opaque};
 use super::time::TimeColumn;
 use super::waiting::{ParkedRows, RetryReason};
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::long_reads;
+use crate::client::planner::NO_SORT;
 use crate::client::sql::{Session, TextRow};
 use crate::own_records::history::deletes::DeleteRecorder;
 use crate::xid;

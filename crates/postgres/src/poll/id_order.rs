@@ -4,11 +4,12 @@ use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 
-use super::sql::{NO_SORT, Sql, highest, with_partitions};
+use super::sql::{Sql, with_partitions};
 use super::{Options, PolledTable};
 use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
+use crate::client::planner::{NO_SORT, highest};
 use crate::client::sql::{Session, TextRow, field};
 
 /// Returns a warning about the first such reason. The setup reports a sequence that caches its values.

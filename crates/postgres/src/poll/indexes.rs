@@ -3,8 +3,9 @@
 use sha2::{Digest as _, Sha256};
 
 use super::join::records_settings;
-use super::sql::{NO_SORT, Sql};
+use super::sql::Sql;
 use crate::client::error::Error;
+use crate::client::planner::NO_SORT;
 use crate::client::sql::Session;
 use crate::objects::outboxes::{BLOCKING_INDEX, READY_INDEX, TIMED_INDEX};
 

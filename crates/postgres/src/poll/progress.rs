@@ -5,10 +5,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use walpost_core::poll::BUCKETS;
 
-use super::sql::{NO_SORT, Sql, buckets, highest, with_partitions};
+use super::sql::{Sql, buckets, with_partitions};
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
+use crate::client::planner::{NO_SORT, highest};
 use crate::client::sql::Session;
 
 const INTERVAL: Duration = Duration::from_millis(100);

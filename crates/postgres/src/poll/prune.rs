@@ -6,10 +6,11 @@
 use walpost_core::time::Timestamp;
 
 use super::PolledTable;
-use super::sql::{NO_SORT, Sql, array, opaque};
+use super::sql::{Sql, array, opaque};
 use super::time::TimeColumn;
 use crate::client::error::Error;
 use crate::client::long_reads;
+use crate::client::planner::NO_SORT;
 use crate::client::sql::{FINISH_WITHOUT_CLIENT, Results, Session, field};
 use crate::own_records::history::deletes::DeleteRecorder;
 use crate::retention::Removed;

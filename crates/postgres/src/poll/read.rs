@@ -27,9 +27,9 @@ use self::statements::BlockerSearch;
 use super::PolledTable;
 use super::held::HeldOutcomes;
 use super::rejected::RejectedRows;
-use super::sql::NO_SORT;
 use super::unroutable::UnroutableRows;
 use crate::client::error::Error;
+use crate::client::planner::NO_SORT;
 use crate::client::sql::{Session, TextRow, abandon_plans};
 
 /// The fields of a result row. The row's own columns follow.

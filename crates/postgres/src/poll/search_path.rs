@@ -8,6 +8,13 @@ use walpost_core::table::TableName;
 use super::sql::with_partitions;
 use crate::catalog_sql::oid_of;
 
+/// A query for the quoted schemas that `ALTER DATABASE` and `ALTER ROLE` have put on a search path in this database.
+const ON_DEFAULT_PATHS: &str = "
+SELECT string_to_table(substr(setting, length('search_path=') + 1), ', ')
+FROM pg_db_role_setting, unnest(setconfig) AS setting
+WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+    AND starts_with(setting, 'search_path=')";
+
 /// Returns a query for the `oid` and `pronamespace` of each such function. `tables` lists the OIDs of a table and its
 /// partitions. `pg_depend` has no entry for a built-in function.
 pub(crate) fn dependent_functions(tables: &str) -> String {
@@ -36,15 +43,19 @@ pub(crate) fn dependent_functions(tables: &str) -> String {
 ///
 /// A schema `is_open` if a role without the privileges of the table's owner can create objects in it. Such an object
 /// could replace a built-in one, so the owner's trigger must not search there.
+///
+/// The schemas on the default path of the database or of a role count too. Any role can set its own path, so they count
+/// only if no such role owns them or can create objects in them.
 pub(crate) fn schemas(table: &TableName) -> String {
     format!(
         "WITH functions AS MATERIALIZED ({functions})
-         SELECT quote_ident(nspname) AS name, (SELECT min(oid::regprocedure::text) FROM functions) AS function,
-             EXISTS (SELECT FROM aclexplode(nspacl) WHERE privilege_type = 'CREATE' AND grantee <> nspowner
-                     AND (grantee = 0 OR NOT pg_has_role(grantee, relowner, 'USAGE'))) AS is_open
-         FROM pg_namespace AS schema, pg_class AS outbox
+         SELECT name, (SELECT min(oid::regprocedure::text) FROM functions) AS function, is_open
+         FROM pg_namespace AS schema, pg_class AS outbox, quote_ident(nspname) AS name, LATERAL (
+             SELECT EXISTS (SELECT FROM aclexplode(nspacl) WHERE privilege_type = 'CREATE' AND grantee <> nspowner
+                            AND (grantee = 0 OR NOT pg_has_role(grantee, relowner, 'USAGE')))) AS access (is_open)
          WHERE outbox.oid = {outbox} AND EXISTS (TABLE functions) AND nspname <> 'pg_catalog'
-             AND (schema.oid IN (SELECT pronamespace FROM functions) OR schema.oid = relnamespace OR nspname = 'public')",
+             AND (schema.oid IN (SELECT pronamespace FROM functions) OR schema.oid = relnamespace OR nspname = 'public'
+                 OR name IN ({ON_DEFAULT_PATHS}) AND NOT is_open AND pg_has_role(nspowner, relowner, 'USAGE'))",
         functions = dependent_functions(&with_partitions(table)),
         outbox = oid_of(table),
     )

@@ -39,9 +39,6 @@ pub(super) const LOCK_NOT_AVAILABLE: &str = "55P03";
 pub(super) const LONG_WAIT: &str = "SET LOCAL lock_timeout = '1s'";
 pub(super) const SHORT_WAIT: &str = "SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s'";
 
-/// Ties a kept plan to the index that has its order, even if it is made while the table is small.
-pub(crate) const NO_SORT: &str = "SET LOCAL enable_sort = off";
-
 /// How often a change waits a second for a lock before it fails.
 const LOCK_ATTEMPTS: u32 = 30;
 
@@ -320,18 +317,22 @@ impl State {
 /// Returns a statement that resets `search_path` for the transaction, if an update runs the application's code: a trigger,
 /// or a function in a constraint or an index. Otherwise the path stays `pg_catalog`, so that no other schema can replace a
 /// function of walpost's statements.
+///
+/// Such a function's own schema goes at the end, unless every role can create objects in it.
 pub(crate) fn prepare_triggers(table: &TableName, shape: Option<&Table>) -> String {
     let tables = match shape.is_some_and(|shape| shape.kind == 'p') {
         true => with_partitions(table),
         false => format!("SELECT {}::regclass::oid", quote_literal(&quote_table(table))),
     };
     format!(
-        "WITH walpost_tables AS MATERIALIZED ({tables})
+        "WITH walpost_tables AS MATERIALIZED ({tables}), walpost_functions AS MATERIALIZED ({functions})
          SELECT FROM (
-             SELECT set_config('search_path', NULL, true) AS path
+             SELECT set_config('search_path', concat_ws(', ', nullif(set_config('search_path', NULL, true), ''),
+                 (SELECT string_agg(DISTINCT pronamespace::regnamespace::text, ', ') FROM walpost_functions
+                  WHERE NOT has_schema_privilege('public', pronamespace, 'CREATE'))), true) AS path
              WHERE EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (ARRAY(TABLE walpost_tables))
                            AND NOT tgisinternal AND tgname NOT IN ({names}))
-                 OR EXISTS ({functions})) AS reset
+                 OR EXISTS (TABLE walpost_functions)) AS reset
          WHERE path IS NULL",
         names = Trigger::names(),
         functions = dependent_functions("TABLE walpost_tables"),
@@ -352,12 +353,6 @@ pub(super) fn version(writer: &str) -> String {
 /// Returns a query for the OIDs of a table and of its partitions. Unlike `pg_partition_tree`, it takes no lock.
 pub(crate) fn with_partitions(table: &TableName) -> String {
     format!("SELECT relid AS oid FROM ({}) AS tree", partition_tree(&oid_of(table)))
-}
-
-/// Returns a subquery for a column's highest value. Run it after [`NO_SORT`]. With statistics that show an empty table,
-/// `max` reads the whole index.
-pub(crate) fn highest(table: &str, column: &str) -> String {
-    format!("(SELECT {column} FROM {table} ORDER BY {column} DESC LIMIT 1)")
 }
 
 /// Returns an array literal of type `int8[]`.

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::rejected::{RejectedRows, Update};
-use super::sql::{NO_SORT, Sql};
+use super::sql::Sql;
 use super::waiting::ParkedRows;
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
+use crate::client::planner::NO_SORT;
 use crate::client::sql::{Session, TextRow};
 
 /// The number of parked rows that one sweep releases, and the most keys from which it takes them.

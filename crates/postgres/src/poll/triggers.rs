@@ -29,7 +29,7 @@ use super::Options;
 use super::sql::Sql;
 use crate::admin::inspect::Table;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
-use crate::objects::outboxes::{has_reference_columns, short_hash};
+use crate::objects::outboxes::short_hash;
 
 /// The setting with which a session may remove unsent rows.
 pub(crate) const DELETE_UNSENT: &str = "walpost.delete_unsent";
@@ -169,7 +169,7 @@ impl Bodies {
             _ => None,
         };
         let id = options.columns.id.clone();
-        let is_key_of_layout = id == "id" && shape.is_none_or(has_reference_columns);
+        let is_key_of_layout = id == "id" && shape.is_none_or(Table::has_reference_columns);
         let is_application_key = is_key_of_layout || shape.is_some_and(|shape| shape.identity.contains(&id));
         let sql = Sql::new(outbox, options, shape);
         Self { table: outbox.table.clone(), id, key, sql, is_application_key, schemas }
@@ -204,8 +204,8 @@ impl Bodies {
         let is_fired =
             if self.sql.is_partitioned { "oid IN (SELECT pg_partition_ancestors(TG_RELID))" } else { "oid = TG_RELID" };
         format!(
-            "IF NOT EXISTS (SELECT FROM pg_class WHERE relname = {} AND relnamespace = to_regnamespace({})
-        AND {is_fired} AND pg_has_role(relowner, current_user, 'USAGE')) THEN RETURN NULL; END IF",
+            "PERFORM FROM pg_class WHERE relname = {} AND relnamespace = to_regnamespace({})
+        AND {is_fired} AND pg_has_role(relowner, current_user, 'USAGE'); IF NOT FOUND THEN RETURN NULL; END IF",
             quote_literal(&self.table.table),
             quote_literal(&quote_identifier(&self.table.schema))
         )

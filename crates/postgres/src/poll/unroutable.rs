@@ -10,8 +10,9 @@ use walpost_core::poll::Read;
 use walpost_core::router::Router;
 use walpost_core::util::topic_name::MAX_LENGTH;
 
-use super::sql::{NO_SORT, Sql, array, opaque};
+use super::sql::{Sql, array, opaque};
 use crate::client::error::Error;
+use crate::client::planner::NO_SORT;
 use crate::client::sql::Session;
 
 /// The expressions for a table in which each route has a topic of its own.

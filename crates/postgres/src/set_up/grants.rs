@@ -101,11 +101,12 @@ impl<'a> Grants<'a> {
         }
     }
 
-    /// Lets the role advance the sequence of a polled table's own ID. A relay can run without that, so nothing verifies it.
-    pub(crate) fn id_sequence(&mut self, table: &TableName) {
+    /// Lets the role advance the sequences that walpost has added to a polled table. A relay can run without that, so
+    /// nothing verifies it.
+    pub(crate) fn id_sequences(&mut self, table: &TableName) {
         let grant = format!(
             "FOR name IN SELECT sequence FROM ({}) AS sequences
-    WHERE is_own_id AND has_sequence_privilege(oid, 'UPDATE WITH GRANT OPTION') AND may_use_schema
+    WHERE has_sequence_privilege(oid, 'UPDATE WITH GRANT OPTION') AND may_use_schema
 LOOP
     EXECUTE concat('GRANT {ADVANCE_SEQUENCE} ON SEQUENCE ', name, ' TO ', {});
 END LOOP",

@@ -162,11 +162,6 @@ impl Wanted {
         matches!(self.source, Source::Poll(_))
     }
 
-    /// Returns whether a polled table that walpost creates has `walpost_id` as its ID.
-    pub(super) fn has_own_id(&self) -> bool {
-        matches!(&self.source, Source::Poll(source) if source.options.columns.id == Options::OWN_ID)
-    }
-
     /// Returns the privileges that the relay needs on each outbox.
     pub(super) fn privileges_on_outbox(&self) -> &'static str {
         if self.is_polling() {

@@ -61,7 +61,7 @@ pub(crate) async fn out_of_reach(sql: &sql::Session, settings: &Settings) -> Res
     }
     let is_out_of_reach = |sequence: &Sequence| {
         let is_stuck = matches!(sequence.position, Position::Unknown | Position::Behind { may_advance: false, .. });
-        sequence.purpose == Purpose::OwnId && is_stuck
+        sequence.purpose != Purpose::OwnTable && is_stuck
     };
     Ok(all(sql, settings).await?.into_iter().find(is_out_of_reach).map(|sequence| sequence.name))
 }

@@ -44,9 +44,7 @@ impl Harms {
     ) -> Result<Self, PostgresError> {
         let Neighbours { replicas, whole_row_uses } =
             Neighbours::read(sql, steps, settings.slot(), settings.source().publications()).await?;
-        let mut subjects: Vec<String> = replicas.iter().map(|replica| replica.publication.clone()).collect();
-        subjects.extend(whole_row_uses.iter().map(WholeRowUse::to_string));
-        let name = change::name(KIND, &subjects.join("\n"));
+        let name = name_of(&replicas, &whole_row_uses);
         let mut harms = Self::default();
         if extras.confirmed.contains(&name) {
             return Ok(harms);
@@ -71,6 +69,14 @@ impl Harms {
         }
         Err(CommandError::of_all(Exit::SourceRefused, &self.findings).into())
     }
+}
+
+/// Returns the name that confirms these harms and no others. It leaves out the functions, because the hint asks the
+/// user to correct those first.
+fn name_of(replicas: &[Replica], uses: &[WholeRowUse]) -> String {
+    let mut subjects: Vec<String> = replicas.iter().map(replica_sql).collect();
+    subjects.extend(uses.iter().filter(|it| matches!(it, WholeRowUse::Table(_))).map(WholeRowUse::to_string));
+    change::name(KIND, &subjects.join("\n"))
 }
 
 fn stopped_replica(Replica { publication, slots, .. }: &Replica, command: &str, is_partitioned: bool) -> Finding {

@@ -13,6 +13,7 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{OwnTable, Session, TO_WRITE, field, table_name};
 use crate::objects::RelayTable;
+use crate::objects::outboxes::REFERENCE_COLUMNS;
 use crate::wal::describe::describe;
 
 /// The result of looking up an outbox.
@@ -55,6 +56,11 @@ impl Table {
     #[must_use]
     pub fn kind_of(&self, column: &str) -> Option<Kind> {
         Some(Kind::of(self.description.base_of(self.description.column(column)?.type_id)))
+    }
+
+    /// Returns whether the table has all columns of walpost's layout.
+    pub(crate) fn has_reference_columns(&self) -> bool {
+        REFERENCE_COLUMNS.into_iter().all(|name| self.kind_of(name).is_some())
     }
 }
 

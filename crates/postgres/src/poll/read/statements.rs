@@ -5,9 +5,10 @@ use walpost_core::poll::Read;
 use super::{NO_HIDDEN_ROWS, Reader};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::planner::NO_SORT;
 use crate::client::sql::{Session, TextRow};
 use crate::poll::rejected::Update;
-use crate::poll::sql::{NO_SORT, Sql, array, buckets};
+use crate::poll::sql::{Sql, array, buckets};
 use crate::poll::{Columns, PolledTable};
 
 /// The number of due rows that one statement makes ready in a bucket.

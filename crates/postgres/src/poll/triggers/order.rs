@@ -129,7 +129,7 @@ impl Bodies {
             "{keep_highest};
         IF {is_single} AND walpost_last - NEW.{id} < {NEAR_IDS}
             AND {IS_READ_COMMITTED}{has_index}
-            AND (SELECT bool_and(ctid = NEW.ctid) FROM (SELECT ctid, {id}{key} FROM {table}
+            AND (SELECT bool_and(ctid = NEW.ctid) FROM (SELECT ctid, {id}{key} FROM {table} AS walpost_outbox
                 WHERE {id} BETWEEN NEW.{id} AND walpost_last ORDER BY {id} LIMIT {NEAR_IDS}) AS walpost_near
                {is_rival}) THEN RETURN NULL; END IF"
         )

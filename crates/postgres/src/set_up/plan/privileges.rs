@@ -195,7 +195,7 @@ impl<'a> Planner<'a> {
             grants.schema("USAGE", &table.schema);
             grants.outbox(self.wanted.privileges_on_outbox(), table);
             if self.wanted.is_polling() {
-                grants.id_sequence(table);
+                grants.id_sequences(table);
             }
         }
         grants

@@ -43,6 +43,9 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
     SELECT concat('the foreign key ', quote_ident(conname), ' refers to the ID')
     FROM id JOIN pg_constraint ON confrelid = attrelid AND attnum = ANY (confkey)
     UNION ALL
+    SELECT 'each writer would call set_config, which has been revoked from PUBLIC'
+    WHERE NOT has_function_privilege('public', 'set_config(text, text, boolean)', 'EXECUTE')
+    UNION ALL
     SELECT 'the ID is GENERATED ALWAYS' FROM id WHERE attidentity = 'a'
     LIMIT 1)",
         tables = with_partitions(table),

@@ -14,7 +14,6 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
 use crate::objects::RelayTable;
-use crate::objects::outboxes::has_reference_columns;
 use crate::own_records::history::deletes::explained_deletes;
 use crate::poll::triggers::{Bodies, Since, Trigger};
 use crate::poll::{Columns, Options, UnsentDeletes, search_path};
@@ -315,7 +314,7 @@ fn is_own_id(source: &PollSource, shape: &Table, id: &str, catalog: &Catalog) ->
         return false;
     }
     let has_own_layout =
-        id == "id" && catalog.is_id_identity && has_reference_columns(shape) && !has_column(Options::OWN_ID);
+        id == "id" && catalog.is_id_identity && shape.has_reference_columns() && !has_column(Options::OWN_ID);
     !has_column(id) || has_own_layout || (id == Options::OWN_ID && catalog.has_id_sequence)
 }
 
