@@ -39,7 +39,7 @@ pub(super) async fn find(
             match replicas.iter_mut().find(|replica| replica.publication == publication) {
                 Some(replica) => replica.statements.push(addition.sql.clone()),
                 None => {
-                    replicas.push(Replica { publication, slots: Vec::new(), statements: vec![addition.sql.clone()] })
+                    replicas.push(Replica { publication, slots: Vec::new(), statements: vec![addition.sql.clone()] });
                 }
             }
         }
