@@ -69,6 +69,13 @@ fn dump(rig: &Rig, options: &[&str]) -> Vec<String> {
     statements.map(str::to_owned).collect()
 }
 
+/// Takes the upgrade step for the database of an early release, which lacks some of the relay's tables.
+fn add_missing_tables(rig: &Rig) {
+    if rig.value("SELECT to_regclass('walpost.publisher') IS NULL") == "t" {
+        rig.init();
+    }
+}
+
 /// Saves a JSON fixture if recording was requested.
 fn save_json(file: &str, fixture: &impl Serialize) {
     save(file, serde_json::to_string_pretty(fixture).unwrap() + "\n");

@@ -80,6 +80,7 @@ fn assert_opens(fixture: &Fixture) {
         super::stored::assert_includes(actual, expected, &[]);
     }
 
+    super::add_missing_tables(&rig);
     let relay = rig.start();
     enqueue(&rig, 6);
     wait_for_statuses(&rig, "sent dead pending pending sent sent");

@@ -72,6 +72,7 @@ fn assert_opens(kind: &Kind, fixture: &Fixture) {
         assert_includes(actual, expected, &[]);
     }
 
+    super::add_missing_tables(&rig);
     let relay = rig.start();
     wait_for_published(&rig, kind, &["1", "5"]);
     rig.init();

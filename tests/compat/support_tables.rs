@@ -1,13 +1,13 @@
-//! A release's horizon, coverage ranges, destination, erasures and history still apply, also before `walpost init`.
+//! A release's horizon, coverage ranges, destination, erasures and history still apply.
 //!
 //! Each test is built so that it would fail if walpost ignored the table in question.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::relocation::{catch_up, drop_slot, dump, ids_of, insert, prune, restore, rig_with_outbox};
+use super::relocation::{catch_up, drop_slot, dump, ids_of, insert, prune, rig_with_outbox};
 use super::stored::assert_includes;
-use super::{fixtures, save_json};
+use super::{add_missing_tables, fixtures, relocation, save_json};
 use crate::support::dlq::wait_for_open;
 use crate::support::events::stop;
 use crate::support::rig::{Rig, eventually};
@@ -27,6 +27,12 @@ impl Fixture {
     fn of(rig: &Rig) -> Self {
         Self { history: history(rig), database: dump(rig) }
     }
+}
+
+fn restore(dump: &[String]) -> Rig {
+    let rig = relocation::restore(dump);
+    add_missing_tables(&rig);
+    rig
 }
 
 fn history(rig: &Rig) -> Vec<Value> {

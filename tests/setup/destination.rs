@@ -158,7 +158,7 @@ fn a_poller_needs_the_confirmation_too() {
 }
 
 #[test]
-fn an_upgraded_relay_publishes_and_warns_until_init_has_added_its_tables() {
+fn a_relay_that_lacks_tables_publishes_nothing_until_init_has_added_them() {
     let mut rig = Rig::with_tables("sink_upgrade", &["public.outbox"]);
     let role = rig.database.name().to_owned();
     rig.sql(&format!("CREATE ROLE {role} LOGIN"));
@@ -167,19 +167,17 @@ fn an_upgraded_relay_publishes_and_warns_until_init_has_added_its_tables() {
     let owner = rig.database.url();
     let own = shared_postgres().url_for(&role, None, &role);
     rig.walpost.set_variable("WALPOST_SOURCE__URL", &own);
-    rig.call(&["init"]).assert_said(0, &["warning: [support_table_missing]"]);
-    let relay = rig.start_streaming();
+    rig.call(&["init"]).assert_said(0, &["warning: [schema_incomplete]"]);
     rig.insert("key", 0, 3);
-    rig.assert_delivered(Repeats::Forbidden);
-    relay.wait_for_log("[support_table_missing] … walpost.horizon", LIMIT).unwrap();
-    relay.stop(LIMIT).unwrap().assert_success();
-    // The periods of an earlier release show the sink type.
-    rig.configure(|config| config.stdout());
-    run_until_now(&rig, &[]).assert_said(4, &["[sink_change_unconfirmed]"]);
-    rig.configure(|config| config.kafka(shared_kafka().bootstrap()));
+    let refusal = ["[schema_incomplete] … walpost.horizon", "--grant-to"];
+    run_until_now(&rig, &[]).assert_said(4, &refusal);
+    rig.call(&["check"]).assert_said(5, &refusal);
+
     rig.walpost.set_variable("WALPOST_SOURCE__URL", &owner);
     rig.init();
     rig.walpost.set_variable("WALPOST_SOURCE__URL", &own);
+    run_until_now(&rig, &[]).assert_success();
+    rig.assert_delivered(Repeats::Forbidden);
     let checked = rig.call(&["check"]);
     assert!(checked.code() == Some(0) && !checked.output.says("[support_table_missing]"), "{checked:?}");
 }

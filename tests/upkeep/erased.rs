@@ -34,8 +34,7 @@ fn assert_only_the_other_event(rig: &Rig) {
 
 #[test]
 fn no_table_read_publishes_an_erased_event() {
-    // The command creates its table if an earlier release has set up the database.
-    let mut rig = with_erased_events("erased_reads", |rig| drop(rig.sql("DROP TABLE walpost.erased")));
+    let mut rig = with_erased_events("erased_reads", |_| ());
     assert!(!rig.value("SELECT string_agg(erased::text, '') FROM walpost.erased").contains("person"));
     assert_eq!(counts(&rig.call(&["reconcile", "--since", "1h", "--json"])), "erased=2 matching=1");
     rig.call(&["reconcile", "--since", "1h", "--publish-missing", "--yes"]).assert_said(0, &["nothing to publish"]);

@@ -134,7 +134,8 @@ list! {
     records::other_relays: Database, Setup, [BeforeSetUp];
     records::tables: Database, Role, [Check, Status, Relay];
     records::discarded_events: Database, Health, [Check, Status, Relay];
-    records::support_tables: Database, Role, [AfterSetUp];
+    records::support_tables: Database, Role, [AfterSetUp], WarnsOf(codes::SCHEMA_INCOMPLETE, &[AfterSetUp]);
+    records::complete_schema: Database, Role, [Takeover];
     setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start, AfterSetUp];
     setup::exposed_outboxes: Database, Setup, [Check, Status, Start, BeforeSetUp, AfterSetUp],
         WarnsFor(&[Check, Status, Start, AfterSetUp]), OnlyBefore(FirstSetUp);

@@ -13,6 +13,7 @@ use crate::operations::reconfiguring::profile::Profile;
 use crate::operations::reconfiguring::{destination, switch};
 use crate::operations::recovering::backfill;
 use crate::operations::rows::sequences;
+use crate::operations::setting_up::schema::Schema;
 use crate::operations::setting_up::support;
 
 pub(super) async fn tables(context: &Context) -> Checked {
@@ -26,6 +27,11 @@ pub(super) async fn tables(context: &Context) -> Checked {
     findings.extend(sequences::findings(sql, &context.configured).await?);
     findings.extend(backfill::changed_conditions(sql, settings).await?);
     Ok(findings)
+}
+
+/// Reports the tables without which an instance would not take over.
+pub(super) async fn complete_schema(context: &Context) -> Checked {
+    Ok(Vec::from_iter(Schema::read(context.sql().await?, &context.configured).await?.err()))
 }
 
 /// Warns about the tables that the role of a setup could neither create nor use.

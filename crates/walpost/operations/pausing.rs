@@ -12,6 +12,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::reconfiguring::publisher::source;
+use crate::operations::setting_up::schema;
 use crate::output;
 use crate::report::pauses::problem;
 
@@ -40,9 +41,17 @@ pub(crate) fn refusal(topic: Option<&str>, pause: &Pause) -> CommandError {
     CommandError::new(Exit::Paused, problem(topic, pause))
 }
 
+/// Like [`load`], for a caller that is about to publish. Fails if the role cannot read the pauses.
+pub(crate) async fn load_to_publish(sql: &sql::Session, settings: &Settings) -> Result<Pauses, SetupError> {
+    if let Some(finding) = schema::hidden_pauses(sql, settings).await? {
+        return Err(CommandError::refusal(&finding).into());
+    }
+    Ok(load(sql, settings).await?)
+}
+
 /// Fails if the relay or any topic is paused, because the command would publish by itself.
 pub(crate) async fn refuse_any(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
-    match load(sql, settings).await?.all().next() {
+    match load_to_publish(sql, settings).await?.all().next() {
         Some((topic, pause)) => Err(refusal(topic, pause).into()),
         None => Ok(()),
     }
@@ -68,7 +77,7 @@ pub(crate) async fn unconfirmed(sql: &sql::Session, settings: &Settings) -> Resu
 pub(crate) fn unconfirmed_problem(names: &[String]) -> Problem {
     let what = format!("a pause is stored, but {} has not confirmed it, and may still send", names.join(" and "));
     Problem::new(codes::PAUSE_UNCONFIRMED, what)
-        .cause("it is still finishing its events, has died, is of version 0.7.0, or cannot use walpost.destination")
+        .cause("it is still finishing its events, has died, or cannot use walpost.destination")
         .hint("read its log, and stop it if necessary; then run `pause` again")
 }
 

@@ -37,6 +37,7 @@ use crate::operations::error::SetupError;
 use crate::operations::reconfiguring::{confirmation, switch};
 use crate::operations::rows::sequences;
 use crate::operations::setting_up::polled::Polled;
+use crate::operations::setting_up::schema::Schema;
 use crate::runtime::signals::{Stop, until_stop};
 use crate::runtime::table_session::seed;
 use crate::telemetry::clock::Clock;
@@ -105,6 +106,7 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             }
             sql.keep_facts();
             let table = polled.open(&sql, None).await?;
+            Schema::read(&sql, polled.settings).await?.map_err(|finding| CommandError::refusal(&finding))?;
             if let Some(refusal) = confirmation::refusal(&sql, polled.settings).await? {
                 return Err(CommandError::refusal(&refusal).into());
             }

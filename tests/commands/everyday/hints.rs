@@ -17,8 +17,8 @@ const EMPTY_DATABASE: &str = "SELECT pg_drop_replication_slot('walpost'); DROP P
 
 const IN_BOTH_MODES: &[Staged] = &[
     ("check", "function_denied", "REVOKE ALL ON FUNCTION pg_blocking_pids FROM PUBLIC"),
-    ("check", "support_table_missing", "DROP TABLE walpost.history"),
-    ("check", "support_table_missing", "REVOKE ALL ON walpost.publisher FROM walpost"),
+    ("check", "schema_incomplete", "DROP TABLE walpost.history"),
+    ("check", "schema_incomplete", "REVOKE ALL ON walpost.publisher FROM walpost"),
     ("check", "outbox_table_missing", "DROP TABLE outbox"),
 ];
 

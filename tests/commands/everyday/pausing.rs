@@ -1,10 +1,10 @@
 //! An operator pauses the relay or one topic, and resumes it.
 
 use walpost_testkit::ordinary::{Mode, Ordinary, Role};
-use walpost_testkit::relay::Says as _;
+use walpost_testkit::relay::{Relay, Says as _};
 
 use super::{MODES, call, prepare, values};
-use crate::support::rig::{LIMIT, WALPOST};
+use crate::support::rig::{LIMIT, WALPOST, eventually};
 
 const ORDERS: &str = "order";
 const BILLING: &str = "billing";
@@ -133,9 +133,34 @@ fn pause_outlasts_the_loss_of_the_privilege_to_read_it() {
         shop.sql(Role::Administrator, &format!("REVOKE ALL ON walpost.destination FROM {role}")).unwrap();
         call(&shop, "wait --timeout 5s").assert_said(9, &["[events_unsettled]"]);
         assert_eq!(values(&shop, ORDERS), [""; 0]);
+        for command in ["run", "replay --since 1h --yes"] {
+            call(&shop, command).assert_said(4, &["[schema_incomplete] … walpost.destination"]);
+        }
+        assert_eq!(values(&shop, ORDERS), [""; 0]);
         shop.sql(Role::Administrator, &format!("GRANT ALL ON walpost.destination TO {role}")).unwrap();
         call(&shop, "resume").assert_success();
         call(&shop, "wait").assert_success();
+    }
+}
+
+#[test]
+fn running_relay_waits_while_it_cannot_read_the_pauses() {
+    for mode in MODES {
+        let shop = start(mode);
+        let role = Role::Relay.name();
+        shop.sql(Role::Administrator, &format!("REVOKE ALL ON walpost.destination FROM {role}")).unwrap();
+        let is_unready = |instance: &Relay| instance.get("/readyz", LIMIT).unwrap().body.contains("schema_incomplete");
+        eventually("an instance to report it", || shop.instances.iter().any(is_unready));
+        let has_no_lease = "SELECT count(*) = 0 FROM walpost.lease WHERE owner IS NOT NULL AND expires_at > now()";
+        if mode == Mode::Poll {
+            eventually("the leases to expire", || shop.value(has_no_lease).unwrap() == "t");
+        }
+        shop.insert(ORDERS, "k", "1").unwrap();
+        assert_ne!(call(&shop, "wait --timeout 3s").code(), Some(0));
+        assert_eq!(values(&shop, ORDERS), [""; 0]);
+
+        shop.sql(Role::Administrator, &format!("GRANT ALL ON walpost.destination TO {role}")).unwrap();
+        eventually("the event", || values(&shop, ORDERS) == ["1"]);
     }
 }
 

@@ -23,6 +23,8 @@ const STATES: &[(&str, &str, bool, &str)] = &[
     ("wal", "checkpoint_table_denied", true, "REVOKE ALL ON walpost.checkpoint FROM $"),
     ("wal", "dlq_table_missing", true, "DROP TABLE walpost.dead_letter"),
     ("wal", "dlq_table_denied", true, "REVOKE ALL ON walpost.dead_letter FROM $"),
+    ("wal", "schema_incomplete", true, "REVOKE ALL ON walpost.destination FROM $"),
+    ("wal", "schema_incomplete", true, "DROP TABLE walpost.erased"),
     ("wal", "role_lacks_replication", true, "ALTER ROLE $ NOREPLICATION"),
     ("wal", "function_denied", true, "REVOKE ALL ON FUNCTION pg_current_snapshot FROM PUBLIC"),
     (
@@ -37,6 +39,7 @@ const STATES: &[(&str, &str, bool, &str)] = &[
     ("poll", "poll_not_set_up", true, "DROP INDEX outbox_walpost_ready"),
     ("poll", "outbox_update_denied", true, "REVOKE UPDATE ON outbox FROM $"),
     ("poll", "lease_table_denied", true, "REVOKE ALL ON walpost.lease FROM $"),
+    ("poll", "schema_incomplete", true, "REVOKE ALL ON walpost.destination FROM $"),
     ("poll", "function_denied", false, "REVOKE ALL ON FUNCTION pg_last_wal_replay_lsn FROM PUBLIC"),
     (
         "poll",

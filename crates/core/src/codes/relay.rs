@@ -39,9 +39,12 @@ section! {
     INSTANCE_DIFFERS = "instance_differs" (Lasting):
         "A running instance has another name, destination or filter, which is normal during an update.";
     SINK_RECORDED = "sink_recorded": "The relay has a new destination. Earlier events are not published again.";
+    SCHEMA_INCOMPLETE = "schema_incomplete" (Lasting):
+        "One of [the relay's tables](database-details.md#the-relay-needs-all-its-tables) is missing or not writable, \
+         so it publishes nothing. Run the hint's command.";
     SUPPORT_TABLE_MISSING = "support_table_missing" (Lasting):
-        "A [table that protects events](upgrading.md#steps) is missing or not writable. Run `walpost \
-         init`.";
+        "A command needs one of walpost's tables, or the relay runs \
+         [without any](database-details.md#the-relay-needs-all-its-tables). Run `walpost init`.";
     STOP_FORCED = "stop_forced" (Passing): "A second signal ended the relay at once. Expect duplicates.";
     STOP_INCOMPLETE = "stop_incomplete" (Passing):
         "The relay stopped with pending records, which the next start sends. Consider raising `stop.timeout_ms`.";

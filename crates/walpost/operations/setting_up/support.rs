@@ -12,9 +12,11 @@ use walpost_postgres::set_up::enqueue::stale::broken_enqueue;
 use walpost_postgres::set_up::{self, Facts};
 
 use crate::config::Settings;
+use crate::operations::setting_up::schema::Schema;
 use crate::operations::setting_up::wanted;
 
-/// Warns about each table that is missing, or that the role cannot read and write.
+/// Reports the tables that are missing, or that the role cannot read and write. That is only a warning for a relay that
+/// keeps nothing in the database.
 pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let wanted = wanted::in_own_schema(settings);
     let facts = Facts::read(sql, &wanted).await?;
@@ -26,6 +28,10 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
         findings.push(Finding::warning(codes::JSON_FUNCTION_MISSING, "walpost.json_text", message, remedy(sql).await?));
     }
     if unusable.is_empty() {
+        return Ok(findings);
+    }
+    if let Err(incomplete) = Schema::read(sql, settings).await? {
+        findings.push(incomplete);
         return Ok(findings);
     }
     let subject = unusable.iter().map(|table| format!("walpost.{}", table.name())).collect::<Vec<_>>().join(", ");

@@ -116,39 +116,46 @@ fn wal_source(settings: &Settings, caller: Caller, extras: &Extras) -> WalSource
 }
 
 fn relay_tables(settings: &Settings, extras: &Extras) -> Vec<(RelayTable, Need)> {
-    let mut tables = match settings.is_polling() {
-        true => vec![(RelayTable::Leases, Need::Required)],
-        false => wal_tables(settings, extras),
-    };
+    let mut tables = Vec::from_iter(stores(settings).into_iter().map(|table| (table, Need::Required)));
+    if !settings.is_polling() {
+        tables.extend(tables_of_features(settings, extras));
+    }
     tables.extend(support_tables(settings).into_iter().map(|table| (table, Need::Optional)));
     tables
 }
 
-/// An existing relay gets no table that was not asked for.
-fn wal_tables(settings: &Settings, extras: &Extras) -> Vec<(RelayTable, Need)> {
+/// Returns the tables with the relay's leases, its checkpoint or its dead letters.
+pub(super) fn stores(settings: &Settings) -> Vec<RelayTable> {
+    if settings.is_polling() {
+        return vec![RelayTable::Leases];
+    }
     let mut tables = Vec::new();
     if *settings.checkpoint().store() == Store::Postgres {
-        tables.push((RelayTable::Checkpoint, Need::Required));
+        tables.push(RelayTable::Checkpoint);
     }
     if settings.dead_letter().is_used_table() {
-        tables.push((RelayTable::DeadLetter, Need::Required));
+        tables.push(RelayTable::DeadLetter);
     }
+    tables
+}
+
+/// An existing relay gets no table that was not asked for.
+fn tables_of_features(settings: &Settings, extras: &Extras) -> [(RelayTable, Need); 2] {
     let is_pruned = extras.with_prune || extras.is_partitioned || settings.retention().older_than.is_some();
     let coverage = if is_pruned {
         Need::Required
-    } else if !tables.is_empty() && settings.checkpoint().is_beside_the_slot() {
+    } else if !stores(settings).is_empty() && settings.checkpoint().is_beside_the_slot() {
         Need::ForNewSlot
     } else {
         Need::IfPresent
     };
     let has_backfill = !settings.backfills().is_empty() || extras.older_rows == Some(Choice::Send);
     let backfill = if has_backfill { Need::Required } else { Need::IfPresent };
-    tables.extend([(RelayTable::Backfill, backfill), (RelayTable::Coverage, coverage)]);
-    tables
+    [(RelayTable::Backfill, backfill), (RelayTable::Coverage, coverage)]
 }
 
 /// Returns the tables that protect the relay's events.
-fn support_tables(settings: &Settings) -> Vec<RelayTable> {
+pub(super) fn support_tables(settings: &Settings) -> Vec<RelayTable> {
     let mut tables = vec![RelayTable::Destination, RelayTable::Publisher, RelayTable::History];
     if settings.is_polling() || settings.dead_letter().is_used() {
         tables.push(RelayTable::Dropped);

@@ -31,6 +31,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::setting_up::polled::Polled;
+use crate::operations::setting_up::schema::Schema;
 use crate::telemetry::server::wall_clock;
 
 /// The result of a request. An error is its message.
@@ -131,7 +132,8 @@ impl Database {
 }
 
 impl Shared {
-    /// Performs a lease request. It reads the pauses only once that has registered the instance.
+    /// Performs a lease request. It reads the pauses only once that has registered the instance. An instance that cannot
+    /// use all of the relay's tables lets its leases expire.
     async fn lease(
         &self,
         sql: &Session,
@@ -139,6 +141,7 @@ impl Shared {
         renewal_age: Duration,
         responses: &UnboundedSender<Response>,
     ) -> Result<Grant, SetupError> {
+        Schema::read(sql, &self.settings).await?.map_err(|finding| CommandError::refusal(&finding))?;
         let grant = self.membership.lease(sql, &self.table, released, renewal_age).await?;
         let pauses = self.read_pauses(sql).await?;
         if pauses.revision == self.applied.get() {

@@ -76,8 +76,10 @@ pub(super) enum AttemptEnd {
     },
     /// The sink reported a fatal error.
     Sink(Failure),
-    /// The setup for `source.create` was refused.
+    /// The setup for `source.create` was refused, or a new instance cannot use one of the relay's tables.
     SetupRefused(CommandError),
+    /// One of the relay's tables became unusable after this instance had streamed or stood by.
+    SchemaUnavailable(Finding),
     /// A backfill has finished.
     Backfilled,
     /// A partition was attached to an outbox. The relay closed its stream, because only a new stream includes it.
@@ -127,7 +129,7 @@ impl AttemptEnd {
             Self::CheckpointMoved => "checkpoint_moved",
             Self::Undecodable { .. } => "undecodable",
             Self::Sink(_) => "sink",
-            Self::SetupRefused(_) => "unprepared",
+            Self::SetupRefused(_) | Self::SchemaUnavailable(_) => "unprepared",
             Self::Session { cause, .. } => match cause {
                 Cause::Stopped => "stopped",
                 Cause::SourceLost => "source_lost",
@@ -292,6 +294,7 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
         AttemptEnd::Transaction(failure) => transaction_failed(failure, sink_refusal),
         AttemptEnd::Dlq(error) => dlq_failed(&error, sink_refusal),
         AttemptEnd::SetupRefused(error) | AttemptEnd::BackfillFailed(error) => Decision::End(Err(error)),
+        AttemptEnd::SchemaUnavailable(finding) => Decision::Retry(finding.into()),
         AttemptEnd::FillPaused(reason) => Decision::Retry(reason),
         AttemptEnd::FillFailed(error) => fill_failed(error),
         AttemptEnd::Unfillable(state, reasons) => {

@@ -13,6 +13,7 @@ use walpost_postgres::own_records::pause::Pauses;
 use crate::config::Settings;
 use crate::operations::pausing;
 use crate::operations::reconfiguring::publisher::source;
+use crate::operations::setting_up::schema::Schema;
 use crate::telemetry::status::SharedStatus;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,14 +25,16 @@ pub(super) struct PauseWatch<'a> {
     pub(super) status: &'a SharedStatus,
     /// The pauses with which the connection began.
     pub(super) applied: &'a Pauses,
+    pub(super) schema: &'a Schema,
     pub(super) walsender: Option<u32>,
 }
 
 impl PauseWatch<'_> {
-    /// Confirms each revision that needs no other session, and completes at the first one that does.
+    /// Confirms each revision that needs no other session, and completes at the first one that does. It also
+    /// completes if the role loses one of the relay's tables. The next connection then waits for that table.
     pub(super) async fn changed(&self) {
         let mut current = self.applied.clone();
-        while current.paused() == self.applied.paused() {
+        while current.paused() == self.applied.paused() && !self.schema.has_lost_a_table(self.sql).await {
             self.status.show_pauses(&current);
             if let Some(pid) = self.walsender
                 && let Err(error) = current.confirm(self.sql, &source(self.settings), &pid.to_string(), true).await

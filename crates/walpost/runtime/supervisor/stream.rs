@@ -2,7 +2,6 @@
 
 use super::pause::PauseWatch;
 use std::time::Duration;
-use walpost_postgres::own_records::pause::Pauses;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure};
@@ -84,6 +83,7 @@ impl Supervisor {
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
         let pauses = connection.pauses.clone();
+        let schema = connection.schema.clone();
         self.session_settings.paused = pauses.paused();
         let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, attachments, .. } = connection;
         let start = beginning.position;
@@ -105,6 +105,8 @@ impl Supervisor {
         let stream = Reassembled::new(stream, connection.reassembler, &sql, &switch);
         let stream =
             unlisted.watch(Replicated::new(stream, &sql, server.timeline, self.walsender.has_standbys.clone()));
+        let walsender = self.walsender.pid;
+        let pauses = PauseWatch { sql: &sql, settings: &settings, status: &status, applied: &pauses, schema: &schema, walsender };
         let mut stopped = self.drive(&mut session, stream, workers, &mut horizon, checker, &pauses).await;
         let end = &stopped.driven.end;
         if marker.finish(&sql, end).await {
@@ -226,9 +228,9 @@ impl Supervisor {
         workers: Workers,
         horizon: &mut HorizonKeeper<'_>,
         checker: Checker<'_>,
-        applied: &Pauses,
+        pauses: &PauseWatch<'_>,
     ) -> Stopped {
-        let Checker { sql, settings, status, .. } = checker;
+        let Checker { sql, status, .. } = checker;
         let mut watcher = sql.watcher();
         let session_ended = async {
             let reason = watcher.ended().await.problem();
@@ -258,7 +260,6 @@ impl Supervisor {
         };
         let switch = stream.stream.stream.switch;
         let fallback_position = self.walsender.fallback_position;
-        let pauses = &PauseWatch { sql, settings, status, applied, walsender };
         let subjects = Subjects { checker, switch, unlisted: stream.unlisted, fallback_position, pauses };
         let mut reason = None;
         let stop = async {

@@ -17,8 +17,10 @@ use walpost_postgres::client::sql;
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::{checkpoint, factory};
+use crate::exit::CommandError;
 use crate::operations::reconfiguring::{confirmation, switch};
 use crate::operations::recovering::lost_slot::unfinished;
+use crate::operations::setting_up::schema::Schema;
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::supervisor::decide::AttemptEnd;
 use crate::runtime::supervisor::progress::LastSession;
@@ -35,6 +37,7 @@ pub(super) struct Observed {
 /// Where the session will start, and the state from which that follows.
 pub(super) struct ResumePoint {
     pub(super) sql: Arc<sql::Session>,
+    pub(super) schema: Schema,
     pub(super) store: AnyStore,
     pub(super) stored: Option<Checkpoint>,
     pub(super) server: ServerState,
@@ -106,6 +109,10 @@ impl Supervisor {
             own.hand_over(stored);
         }
         let (Some(position), Some(slot)) = (state.start(), slot) else {
+            if matches!(state, StartState::SlotBusy { .. }) && !self.has_seen_primary() {
+                // A rollout must keep the instance that has the slot.
+                self.require_schema(&sql).await?;
+            }
             if let StartState::SlotBusy { pid: Some(pid), .. } = state {
                 if differs {
                     // The warning is not worth a standby that cannot take over.
@@ -115,9 +122,20 @@ impl Supervisor {
             }
             return Err(self.no_start(state));
         };
+        let schema = self.require_schema(&sql).await?;
         events::start(&state);
         let acknowledged = slot.confirmed.unwrap_or(position);
-        Ok(ResumePoint { sql: Arc::new(sql), store, stored, server, last_session, known, position, acknowledged })
+        let sql = Arc::new(sql);
+        Ok(ResumePoint { sql, schema, store, stored, server, last_session, known, position, acknowledged })
+    }
+
+    /// Fails unless the role can use all of the relay's tables. A new instance then exits, and any other one waits.
+    async fn require_schema(&self, sql: &sql::Session) -> Result<Schema, AttemptEnd> {
+        match Schema::read(sql, &self.settings).await? {
+            Ok(schema) => Ok(schema),
+            Err(finding) if self.has_seen_primary() => Err(AttemptEnd::SchemaUnavailable(finding)),
+            Err(finding) => Err(AttemptEnd::SetupRefused(CommandError::refusal(&finding))),
+        }
     }
 
     /// Returns whether the active instance has other settings. Fails if this instance must not replace it.
