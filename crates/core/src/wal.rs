@@ -19,6 +19,7 @@
 //! - **Log and skip unknown pgoutput messages.** A new message type must not stop the stream.
 
 pub mod catalog;
+pub mod ending;
 pub mod feedback;
 pub mod inserts;
 pub mod preview;

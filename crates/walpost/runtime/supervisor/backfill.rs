@@ -31,6 +31,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::Message;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
+use walpost_core::wal::ending::Loss;
 use walpost_core::wal::inserts::{Inserts, RowSet};
 use walpost_core::wal::session;
 use walpost_core::wal::session::{Cause, Session, SessionError};
@@ -49,8 +50,8 @@ use super::Supervisor;
 use super::connect::Connection;
 use super::decide::AttemptEnd;
 use super::progress::Unfinished;
-use super::stream::main_cause;
-use super::walsender::{Loss, Watch};
+use super::stream::Stopped;
+use super::walsender::Watch;
 use crate::backends::checkpoint::AnyStore;
 use crate::config::Settings;
 use crate::config::settings::Backfill;
@@ -230,9 +231,9 @@ impl Supervisor {
             self.waits.reset_retries();
         }
         self.carryover.keep_backfill(&driven.end);
-        let is_fenced = self.sink.is_fenced();
-        let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
-        match (main_cause(driven, is_fenced, lost_sink), interruption) {
+        let sink = self.sink_after(&session, position, &driven).await;
+        let stopped = Stopped { driven, interruptions: Vec::new() };
+        match (self.end_attempt(stopped, sink, &session).await, interruption) {
             (AttemptEnd::Session { cause: Cause::Stopped, unfinished, .. }, _)
                 if is_complete && unfinished.is_empty() =>
             {
@@ -240,7 +241,7 @@ impl Supervisor {
                 stream.finish().await;
                 finished.unwrap_or_else(AttemptEnd::Postgres)
             }
-            (AttemptEnd::Session { cause: Cause::Aborted(..), .. }, _) if self.reopens_at_once(&session, position) => {
+            (AttemptEnd::CommitRepeated, _) => {
                 drop(stream);
                 self.await_release(&sql).await;
                 AttemptEnd::CommitRepeated

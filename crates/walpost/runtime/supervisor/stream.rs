@@ -7,9 +7,9 @@ use tokio::time::sleep;
 use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure};
 use walpost_core::port::{Sink, TransactionalSink as _};
 use walpost_core::position::Checkpoint;
-use walpost_core::problem::finding::Finding;
 use walpost_core::problem::logged;
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::wal::ending::{Ending, Interruption, Loss, Reason, Reconnect, SinkState};
 use walpost_core::wal::session::{self, Cause, End, Session, Start};
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::{Class, Error as PostgresError};
@@ -23,8 +23,7 @@ use super::progress::{LastSession, Unfinished};
 use super::protocol::{Reassembled, Switch};
 use super::replicated::Replicated;
 use super::unlisted::{Unlisted, Watched};
-use super::walsender::Loss;
-use super::watches::{StopReason, Subjects};
+use super::watches::Subjects;
 use super::{Supervisor, attachments, busy, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
@@ -40,45 +39,17 @@ fn is_refusal(error: &PostgresError) -> bool {
     matches!(error.class(), Class::NeedsOperator | Class::Undecodable)
 }
 
-/// A session that has ended.
-struct Stopped {
-    driven: Driven<PostgresError>,
-    /// Set if the relay asked it to stop.
-    reason: Option<StopReason>,
-    /// Set if the relay closed the stream at once. That can also happen while the session is stopping.
-    loss: Option<Loss>,
-}
+const STREAM_CHANGED: Interruption<Conflict> = Interruption::Reconnect(Reconnect::StreamChanged);
+const PARTITION_ATTACHED: Interruption<Conflict> = Interruption::Reconnect(Reconnect::PartitionAttached);
 
-/// Why the relay itself has ended a session, which the session sees only as "stopped" or "the source was lost".
-enum OwnAction {
-    /// An outbox is no longer published.
-    Unpublished(Finding),
-    /// The next session needs the other protocol, other unlisted tables, or other pauses.
-    StreamChanged,
-    PartitionAttached,
-    /// The relay had become a synchronous standby.
-    Paused(Conflict),
-    /// The server has not confirmed in time that the relay still has the slot.
-    LeaseEnded,
+/// A session that has ended.
+pub(super) struct Stopped {
+    pub(super) driven: Driven<PostgresError>,
+    /// What the watchers have reported.
+    pub(super) interruptions: Vec<Interruption<Conflict>>,
 }
 
 impl Supervisor {
-    fn own_action(&self, stopped: &mut Stopped, has_stream_changed: bool) -> Option<OwnAction> {
-        let goes_on = !self.stop.is_asked();
-        let needs_new_stream = has_stream_changed && stopped.loss.is_none() && goes_on;
-        match (&stopped.driven.end.cause, stopped.reason.take()) {
-            (Cause::Stopped, Some(StopReason::Unpublished(finding))) => Some(OwnAction::Unpublished(finding)),
-            (Cause::Stopped | Cause::SourceLost, _) if needs_new_stream => Some(OwnAction::StreamChanged),
-            (Cause::Stopped, Some(StopReason::PartitionAttached)) if goes_on => Some(OwnAction::PartitionAttached),
-            (Cause::SourceLost, _) => match stopped.loss.take()? {
-                Loss::Synchronous(conflict) => Some(OwnAction::Paused(conflict)),
-                Loss::Silent => Some(OwnAction::LeaseEnded),
-                Loss::Released => None,
-            },
-            _ => None,
-        }
-    }
-
     /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
@@ -112,53 +83,70 @@ impl Supervisor {
         if marker.finish(&sql, end).await {
             self.milestones.is_marked = false;
         }
-        if !matches!(stopped.reason, Some(StopReason::PartitionAttached)) {
+        if !stopped.interruptions.contains(&PARTITION_ATTACHED) {
             attachments::check_at_end(&sql, &settings, &attachments).await;
         }
         // After an outbox has left the publication, the stream proves nothing about its rows.
-        if end.cause == Cause::Stopped && !matches!(stopped.reason, Some(StopReason::Unpublished(_))) {
+        let is_refused = stopped.interruptions.iter().any(|reported| matches!(reported, Interruption::Refuse(_)));
+        if end.cause == Cause::Stopped && !is_refused {
             horizon.finish(&session).await;
         }
-        let is_fenced = self.sink.is_fenced();
         self.finish_session(&session, start, end, LastSession::of(end, &server, epoch));
         self.report_unfinished_divergence_check(&session, start, &stopped.driven);
-        let lost_sink = if end.needs_reset { self.reset_sink().await } else { None };
-        // The stream also closes itself for these changes, so the stop reason does not show all of them.
-        let has_pause_changed = matches!(stopped.reason, Some(StopReason::PauseChanged));
-        let has_stream_changed = self.switch_protocol(&switch) || unlisted.has_changed() || has_pause_changed;
-        let is_reopening = self.reopens_at_once(&session, start);
-        if has_stream_changed || is_reopening {
+        let sink = self.sink_after(&session, start, &stopped.driven).await;
+        // The stream also closes itself for these changes.
+        if self.switch_protocol(&switch) || unlisted.has_changed() {
+            stopped.interruptions.push(STREAM_CHANGED);
+        }
+        if stopped.interruptions.contains(&STREAM_CHANGED) || sink.needs_new_epoch {
             self.await_release(&sql).await;
         }
-        let own_action = self.own_action(&mut stopped, has_stream_changed);
-        match main_cause(stopped.driven, is_fenced, lost_sink) {
-            AttemptEnd::Session { cause: Cause::Aborted(..), .. } if is_reopening => AttemptEnd::CommitRepeated,
-            ending => self.attribute(ending, own_action, &session).await,
-        }
+        self.end_attempt(stopped, sink, &session).await
     }
 
-    /// Replaces the session's view of its end with the real cause.
-    async fn attribute(&mut self, ending: AttemptEnd, own_action: Option<OwnAction>, session: &Session) -> AttemptEnd {
-        match (ending, own_action) {
-            (AttemptEnd::Session { .. }, Some(OwnAction::Unpublished(finding))) => AttemptEnd::Unpublished(finding),
-            (AttemptEnd::Session { .. }, Some(OwnAction::StreamChanged)) => AttemptEnd::StreamChanged,
-            (AttemptEnd::Session { .. }, Some(OwnAction::PartitionAttached)) => AttemptEnd::PartitionAttached,
-            (AttemptEnd::Session { cause: Cause::SourceLost, source_error: Some(error), .. }, _)
-                if error.class() == Class::Undecodable =>
-            {
-                // The process is about to exit, so no later session can use the in-memory progress.
-                self.save_progress().await;
-                AttemptEnd::Undecodable { error, received: session.received(), commit: session.open_commit() }
-            }
-            (AttemptEnd::Session { .. }, Some(OwnAction::Paused(conflict))) => {
+    /// Resets the sink if the session needs that, and returns its state. The session began at `start`.
+    pub(super) async fn sink_after(
+        &mut self,
+        session: &Session,
+        start: Lsn,
+        driven: &Driven<PostgresError>,
+    ) -> SinkState {
+        let is_fenced = self.sink.is_fenced();
+        let failed_reset = if driven.end.needs_reset { self.reset_sink().await } else { None };
+        // A session without progress counts as failed. Otherwise the relay would reconnect forever, without a warning
+        // or a delay, if every commit were repeated.
+        let needs_new_epoch = self.sink.needs_reopening() && session.checkpointed_position() > start;
+        SinkState { is_fenced, needs_new_epoch, failure: failed_reset.or_else(|| driven.sink_error.clone()) }
+    }
+
+    /// Finds the reason why a session has ended, and does what that reason requires at once.
+    pub(super) async fn end_attempt(&mut self, stopped: Stopped, sink: SinkState, session: &Session) -> AttemptEnd {
+        let Stopped { driven: Driven { end, source_error, .. }, interruptions } = stopped;
+        let unfinished = Unfinished::of(&end);
+        let is_undecodable = source_error.as_ref().is_some_and(|error| error.class() == Class::Undecodable);
+        let is_stop_asked = self.stop.is_asked();
+        let ending = Ending { cause: end.cause, interruptions, sink, is_stop_asked, is_undecodable };
+        match (ending.reason(), source_error) {
+            (Reason::Fenced(failure), _) => AttemptEnd::Fenced(failure),
+            (Reason::Sink(failure), _) => AttemptEnd::Sink(failure),
+            (Reason::NewEpoch, _) => AttemptEnd::CommitRepeated,
+            (Reason::Refused(finding), _) => AttemptEnd::Unpublished(finding),
+            (Reason::Reconnect(Reconnect::StreamChanged), _) => AttemptEnd::StreamChanged,
+            (Reason::Reconnect(Reconnect::PartitionAttached), _) => AttemptEnd::PartitionAttached,
+            (Reason::Synchronous(conflict), _) => {
                 // `drive` has logged it.
                 self.waits.set_reason(&conflict.problem());
                 self.pause_for(conflict)
             }
-            (AttemptEnd::Session { unfinished, source_error, .. }, Some(OwnAction::LeaseEnded)) => {
-                AttemptEnd::Session { cause: Cause::Silent, unfinished, source_error }
+            (Reason::Undecodable, Some(error)) => {
+                // The process is about to exit, so no later session can use the in-memory progress.
+                self.save_progress().await;
+                AttemptEnd::Undecodable { error, received: session.received(), commit: session.open_commit() }
             }
-            (ending, _) => ending,
+            (Reason::Undecodable, None) => {
+                AttemptEnd::Session { cause: Cause::SourceLost, unfinished, source_error: None }
+            }
+            (Reason::Session(cause), source_error) => AttemptEnd::Session { cause, unfinished, source_error },
         }
     }
 
@@ -167,14 +155,6 @@ impl Supervisor {
         if session.confirmed() < start && driven.source_error.as_ref().is_some_and(is_refusal) {
             events::not_retraced(self.settings.slot().as_str(), start);
         }
-    }
-
-    /// Returns whether the sink only needs a new epoch, after a session that began at `start`.
-    ///
-    /// A session without progress counts as failed. Otherwise the relay would reconnect forever, without a warning or a
-    /// delay, if every commit were repeated.
-    pub(super) fn reopens_at_once(&self, session: &Session, start: Lsn) -> bool {
-        self.sink.needs_reopening() && session.checkpointed_position() > start
     }
 
     fn new_session(&self, start: Start, workers: &Workers, unlisted: &Unlisted<'_>) -> Session {
@@ -261,16 +241,16 @@ impl Supervisor {
         let switch = stream.stream.stream.switch;
         let fallback_position = self.walsender.fallback_position;
         let subjects = Subjects { checker, switch, unlisted: stream.unlisted, fallback_position, pauses };
-        let mut reason = None;
+        let mut request = None;
         let stop = async {
-            reason = Some(self.watches.run(subjects, horizon, self.stop.clone()).await);
+            request = self.watches.run(subjects, horizon, self.stop.clone()).await;
             horizon.prepare_stop().await;
         };
         let signals = Signals { stop, server_gone, recorder: &mut self.recorder };
         let room = || switch.room(self.session_settings.max_bytes);
         let limits = SinkLimits { room, stop: Some(self.stop.clone()), may_drain: is_refusal };
         let driven = drive(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock, limits).await;
-        Stopped { driven, reason, loss }
+        Stopped { driven, interruptions: request.into_iter().chain(loss.map(Interruption::Lost)).collect() }
     }
 
     /// Logs the end of a session that began at `start`, and keeps the state that the next one needs.
@@ -290,7 +270,7 @@ impl Supervisor {
 
     /// Resets the sink, which must succeed before the next session starts. After a stop request, gives up on a sink
     /// that is stuck, such as a pipe without a reader. Returns the failure if the sink has failed permanently.
-    pub(super) async fn reset_sink(&mut self) -> Option<Failure> {
+    async fn reset_sink(&mut self) -> Option<Failure> {
         let mut stop = self.stop.clone();
         loop {
             let given_up = async {
@@ -312,20 +292,5 @@ impl Supervisor {
             let wait = self.waits.next_retry();
             self.wait(wait).await;
         }
-    }
-}
-
-/// Picks the main cause from everything that was reported when a session ended.
-pub(super) fn main_cause(driven: Driven<PostgresError>, is_fenced: bool, lost_sink: Option<Failure>) -> AttemptEnd {
-    let unfinished = Unfinished::of(&driven.end);
-    let Driven { end: End { cause, .. }, source_error, sink_error } = driven;
-    if is_fenced && let Cause::Aborted(_, failure) = &cause {
-        return AttemptEnd::Fenced(failure.clone());
-    }
-    match (cause, lost_sink.or(sink_error)) {
-        // This says more than the sink's fatal error, because it identifies the rejected record.
-        (cause @ Cause::Undeliverable(..), _) => AttemptEnd::Session { cause, unfinished, source_error },
-        (_, Some(failure)) => AttemptEnd::Sink(failure),
-        (cause, None) => AttemptEnd::Session { cause, unfinished, source_error },
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::wal::ending::Loss;
 use walpost_postgres::admin::synchronous::{Conflict, Replication, Walsender};
 use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
@@ -32,17 +33,6 @@ impl StandbyFlag {
     pub(super) fn get(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
-}
-
-/// Why the relay must close its stream at once.
-#[derive(Debug)]
-pub(super) enum Loss {
-    /// The server has chosen it as a synchronous standby.
-    Synchronous(Conflict),
-    /// Its walsender no longer has the slot.
-    Released,
-    /// No check has succeeded for so long that the server may have released the slot.
-    Silent,
 }
 
 /// Checks the walsender of one connection.
@@ -105,7 +95,7 @@ impl Watch {
     }
 
     /// Waits until the relay must close its stream. Cancel-safe.
-    pub(super) async fn loss(&self, shared: &sql::Session) -> Loss {
+    pub(super) async fn loss(&self, shared: &sql::Session) -> Loss<Conflict> {
         let mut own = None;
         let mut lease_end = Instant::now() + self.lease;
         loop {

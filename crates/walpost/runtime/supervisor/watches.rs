@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use walpost_core::problem::finding::Finding;
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::wal::ending::{Interruption, Reconnect};
 use walpost_postgres::admin::inspect::Publication;
+use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::Error;
 use walpost_postgres::client::sql;
 
@@ -20,21 +22,6 @@ use super::unlisted::Unlisted;
 use crate::config::Settings;
 use crate::runtime::signals::Stop;
 use crate::telemetry::status::SharedStatus;
-
-/// Why the relay has asked a session to stop. The session first settles its pending records.
-#[derive(Debug)]
-pub(super) enum StopReason {
-    /// The process is stopping.
-    Requested,
-    /// An outbox is no longer published.
-    Unpublished(Finding),
-    /// The relay has passed the attachment of a partition that only a new stream includes.
-    PartitionAttached,
-    /// The relay can return to protocol 2, or the unlisted tables have changed.
-    StreamOutdated,
-    /// An operator has paused or resumed something.
-    PauseChanged,
-}
 
 /// What the checks remember from one connection to the next.
 #[derive(Debug, Default)]
@@ -76,27 +63,30 @@ impl Watches {
         publications::read(sql, settings, &mut self.bypasses, status).await
     }
 
-    /// Runs the checks and the periodic work until the session must stop.
+    /// Runs the checks and the periodic work until the session must stop. Returns `None` for a stop request.
     pub(super) async fn run(
         &mut self,
         subjects: Subjects<'_>,
         horizon: &mut HorizonKeeper<'_>,
         mut stop: Stop,
-    ) -> StopReason {
+    ) -> Option<Interruption<Conflict>> {
         let Subjects { checker, switch, unlisted, fallback_position, pauses } = subjects;
         let Checker { sql, settings, attachments, status, .. } = checker;
-        tokio::select! {
-            () = stop.asked() => StopReason::Requested,
-            finding = publications::watch_for_unpublished(checker, &mut self.bypasses) => StopReason::Unpublished(finding),
+        let why = tokio::select! {
+            () = stop.asked() => return None,
+            finding = publications::watch_for_unpublished(checker, &mut self.bypasses) => {
+                return Some(Interruption::Refuse(finding));
+            }
             attached = attachments::watch(sql, settings, attachments, status) => {
                 self.attached.push(attached);
-                StopReason::PartitionAttached
+                Reconnect::PartitionAttached
             }
-            () = switch.await_resumption(sql, settings.slot(), fallback_position) => StopReason::StreamOutdated,
-            () = unlisted.changed() => StopReason::StreamOutdated,
-            () = pauses.changed() => StopReason::PauseChanged,
+            () = switch.await_resumption(sql, settings.slot(), fallback_position) => Reconnect::StreamChanged,
+            () = unlisted.changed() => Reconnect::StreamChanged,
+            () = pauses.changed() => Reconnect::StreamChanged,
             never = self.maintenance.run(sql, settings, status) => match never {},
             never = horizon.run(status) => match never {},
-        }
+        };
+        Some(Interruption::Reconnect(why))
     }
 }
