@@ -237,11 +237,6 @@ struct Run {
     /// minute. See `walpost man --read waiting`.
     #[arg(long, conflicts_with = "until")]
     drain: bool,
-    /// Send all further events to the configured destination, although the relay had another
-    ///
-    /// It confirms no other change. For a deployment, use `walpost init --confirm` instead, which covers one change only.
-    #[arg(long)]
-    confirm_sink_change: bool,
 }
 
 #[derive(Debug, Args)]
@@ -340,12 +335,6 @@ fn time(text: &str) -> Result<Timestamp, &'static str> {
 enum Checkpoint {
     /// Show the checkpoint and the slot's position
     Show(ConfigFile),
-    /// Set the checkpoint to the slot's position; can LOSE rows
-    ///
-    /// Acts at once. If the slot is behind the checkpoint, the rows in between are published again. If the slot is
-    /// ahead of it, the rows in between are LOST: they are never published. To see which case applies first, run
-    /// `walpost repair --adopt-slot`, which changes nothing without --yes.
-    AdoptSlot(ConfigFile),
     /// Delete the checkpoint
     ///
     /// The next start resumes from the slot's position. With checkpoint.store = "kafka", the next start is refused.
@@ -469,10 +458,7 @@ fn config_flag_hint(error: &clap::Error) -> Option<String> {
 
 fn perform(command: Command) -> Exit {
     match command {
-        Command::Run(Run { config, until, drain, confirm_sink_change }) => with_log(&config, async |settings| {
-            if confirm_sink_change {
-                Box::pin(commands::confirm_sink(&settings)).await?;
-            }
+        Command::Run(Run { config, until, drain }) => with_log(&config, async |settings| {
             if drain { commands::drain(settings).await } else { commands::run(settings, until).await }
         }),
         Command::Init(init) => with_settings(Purpose::Routing, &init.setup.config, |settings| init.run(settings)),
@@ -482,7 +468,6 @@ fn perform(command: Command) -> Exit {
         Command::Checkpoint(action) => {
             let (config, action) = match action {
                 Checkpoint::Show(config) => (config, commands::Checkpoint::Show),
-                Checkpoint::AdoptSlot(config) => (config, commands::Checkpoint::AdoptSlot),
                 Checkpoint::Forget(config) => (config, commands::Checkpoint::Forget),
                 Checkpoint::Copy(Copy { config, to }) => (config, commands::Checkpoint::Copy(to.0)),
             };

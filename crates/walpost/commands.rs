@@ -58,7 +58,7 @@ pub(crate) use dlq::{Dlq, DlqFormat, Marking, dlq, shown_cause};
 pub(crate) use explain::{Explain, explain};
 pub(crate) use history::{History, history};
 pub(crate) use import::{Import, Offsets, Position, Version, import};
-pub(crate) use init::confirm::{confirm, confirm_sink};
+pub(crate) use init::confirm::confirm;
 pub(crate) use init::init;
 pub(crate) use init::publication::alter_publication;
 pub(crate) use init::records::{accept_discarded, accept_gap, retire};

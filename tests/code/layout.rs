@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use crate::support::manual::root;
 use crate::support::sources::sources;
@@ -152,4 +153,31 @@ fn the_poll_simulation_calls_every_method_that_its_driver_calls() {
     let simulation = methods_called("crates/core/src/poll/simulation", "poller.");
     assert!(driver.len() > 15, "{driver:?}");
     assert_eq!(Vec::from_iter(driver.difference(&simulation)), Vec::<&String>::new());
+}
+
+/// Returns whether a `mod` names the file, or Cargo finds it by itself.
+fn is_in_a_module_tree(file: &Path) -> bool {
+    let is_directory = file.ends_with("mod.rs");
+    let module = if is_directory { file.parent().unwrap().to_owned() } else { file.with_extension("") };
+    let directory = module.parent().unwrap();
+    let name = module.file_name().unwrap().to_str().unwrap();
+    let is_target = ["tests", "examples", "benches", "bin"].iter().any(|kind| directory.ends_with(kind))
+        && !directory.with_extension("rs").exists();
+    if is_target || ["lib", "main", "build"].contains(&name) {
+        return true;
+    }
+    let parents = ["mod.rs", "lib.rs", "main.rs"].map(|parent| directory.join(parent));
+    let mut texts = parents.into_iter().chain([directory.with_extension("rs")]).flat_map(fs::read_to_string);
+    texts.any(|text| text.contains(&format!("mod {name};")) || text.contains(&format!("mod r#{name};")))
+}
+
+#[test]
+fn each_source_file_is_in_a_module_tree() {
+    let mut git = Command::new("git");
+    let listed = git.current_dir(root()).args(["ls-files", "crates/*.rs", "xtask/*.rs"]).output().unwrap();
+    let files = Vec::from_iter(String::from_utf8(listed.stdout).unwrap().lines().map(|file| root().join(file)));
+    assert!(files.len() > 500, "{files:?}");
+    let orphans = Vec::from_iter(files.iter().filter(|file| file.exists() && !is_in_a_module_tree(file)));
+    assert_eq!(orphans, Vec::<&PathBuf>::new());
+    assert!(!is_in_a_module_tree(&root().join("crates/core/src/router/orphan.rs")));
 }

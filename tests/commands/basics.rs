@@ -395,26 +395,18 @@ fn relay_resumes_with_slot_store() {
     rig.insert("key", 10, 10);
     publish_and_stop(&rig, 20);
     rig.call(&["checkpoint", "show"]).assert_said(0, &[&rig.confirmed_lsn()]);
-    for action in ["forget", "adopt-slot"] {
-        rig.call(&["checkpoint", action]).assert_said(3, &["[checkpoint_store_is_slot]", "postgres … file"]);
+    for refused in [rig.call(&["checkpoint", "forget"]), rig.adopt_slot()] {
+        refused.assert_said(3, &["[checkpoint_store_is_slot]", "postgres … file"]);
     }
 }
 
 #[test]
-fn running_relay_is_fenced_by_adopt_slot_and_resumes() {
+fn running_relay_is_fenced_by_another_claim_and_resumes() {
     let rig = Rig::ready("fenced", &["public.outbox"]);
     let relay = rig.start_streaming();
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    // Wait until the relay is idle. Otherwise it confirms the slot beyond the adopted position and then refuses to
-    // resume. The commit time is set once the checkpoint covers the transaction above.
-    let is_idle = "commit_time IS NOT NULL \
-                      AND (SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = slot) = position";
-    eventually("the slot to reach the checkpoint", || {
-        rig.value(&format!("SELECT {is_idle} FROM walpost.checkpoint")) == "t"
-    });
-    rig.call(&["checkpoint", "adopt-slot"])
-        .assert_said(0, &[wording::CHECKPOINT_ADOPTED, wording::CHECKPOINT_RELAY_RESTARTS]);
+    rig.sql("UPDATE walpost.checkpoint SET epoch = epoch + 1");
     rig.insert("key", 10, 10);
     relay.wait_for_log("[checkpoint_fenced]", LIMIT).unwrap();
     // The fenced stream has delivered those rows. A stop is clean only after the next stream has checkpointed them.
@@ -437,7 +429,7 @@ fn checkpoint_commands_report_missing_slot_and_checkpoint() {
     rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: none", "[starting_without_checkpoint]"]);
     rig.call(&["checkpoint", "copy", "--to", "postgres"]).assert_said(11, &["[checkpoint_empty]"]);
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
-    rig.call(&["checkpoint", "adopt-slot"]).assert_said(4, &[name, "[slot_missing]", "walpost init"]);
+    rig.adopt_slot().assert_said(4, &["[slot_missing]"]);
     rig.call(&["checkpoint", "show"]).assert_said(0, &[&format!("[slot_missing] … {name}"), "walpost init"]);
 }
 
@@ -585,7 +577,7 @@ fn closed_stdout_exits_with_8_and_next_run_publishes_unread_rows() {
 fn closed_stdout_does_not_interrupt_commands() {
     let rig = Rig::with_tables("closed", &["public.outbox"]);
     for arguments in
-        [&["init", "--dry-run"] as &[_], &["init"], &["check"], &["checkpoint", "show"], &["checkpoint", "adopt-slot"]]
+        [&["init", "--dry-run"] as &[_], &["init"], &["check"], &["checkpoint", "show"], &["repair", "--adopt-slot", "--yes"]]
     {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);

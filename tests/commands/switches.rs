@@ -27,9 +27,8 @@ fn first_poll_is_refused_and_then_applies_the_drops_and_erasures() {
     rig.configure(|config| config.unset("source", "slot"));
     rig.init();
     let refusal = format!("[mode_change_unconfirmed] … {} … dead letters … (2) … pending rows", rig.database.name());
-    call(&rig, "run").assert_said(4, &[&refusal]);
     call(&rig, "check").assert_said(5, &[&refusal]);
-    let refused = call(&rig, "run --confirm-sink-change");
+    let refused = call(&rig, "run");
     refused.assert_said(4, &[&refusal]);
 
     rig.confirm(&refused.log).assert_success();
@@ -76,9 +75,7 @@ fn another_sink_is_refused_while_kafka_has_open_dead_letters() {
     rig.configure_unconfirmed(|_| webhook.configure(config, &webhook.ports()));
     let refusal = format!("[sink_change_unconfirmed] … {}", rig.dlq_topic());
     call(&rig, "init").assert_said(4, &[&refusal]);
-    rig.run_until_now().assert_said(4, &[&refusal]);
-    let position = rig.value("SELECT pg_current_wal_flush_lsn()");
-    let refused = call(&rig, &format!("run --confirm-sink-change --until {position}"));
+    let refused = rig.run_until_now();
     refused.assert_said(4, &[&refusal]);
     // The new destination is a change of its own.
     let remaining = rig.confirm(&refused.log);

@@ -195,8 +195,11 @@ fn every_released_name_still_exists() {
     add_chart_values(&mut names, "chart ", &Yaml::load_from_str(&values).unwrap()[0]);
     save("interface.txt", Vec::from_iter(names.iter().cloned()).join("\n") + "\n");
     let removed = removed_names();
-    // A line ends with its name, as in `flag run --drain`.
-    let is_removed = |line: &str| line.rsplit(' ').next().is_some_and(|name| removed.contains(name));
+    // A line ends with its name, as in `flag run --drain`. A flag also goes with its command.
+    let is_removed = |line: &str| {
+        let names = if line.starts_with("flag ") { 2 } else { 1 };
+        line.rsplit(' ').take(names).any(|name| removed.contains(name))
+    };
     for path in fixture_paths("interface.txt") {
         let released = fs::read_to_string(&path).unwrap();
         let missing: Vec<&str> = released.lines().filter(|line| !names.contains(*line) && !is_removed(line)).collect();

@@ -48,7 +48,7 @@ const CONNECTING: &[&str] = &[
     "prune --older-than published --yes",
     "checkpoint show",
     "checkpoint copy --to postgres",
-    "checkpoint adopt-slot",
+    "repair --adopt-slot --yes",
     "repair",
     "repair --fill --yes",
     "repair --restored --yes",

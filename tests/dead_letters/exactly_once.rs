@@ -325,7 +325,7 @@ fn idle_relay_advances_the_slot_and_checkpoint_commands_work() {
     relay.stop(LIMIT).unwrap().assert_success();
     // `init` uses two epochs, because it writes one checkpoint before it creates the slot. The relay uses the third.
     rig.call(&["checkpoint", "show"]).assert_said(0, &["topic checkpoint-", "epoch 3"]);
-    rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
+    rig.adopt_slot().assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let file = format!("file:{}", rig.walpost.folder().join("checkpoint").display());
     rig.call(&["checkpoint", "copy", "--to", &file]).assert_said(0, &[wording::CHECKPOINT_COPIED]);
     rig.call(&["checkpoint", "forget"]).assert_said(0, &[wording::CHECKPOINT_FORGOTTEN]);
@@ -452,9 +452,9 @@ fn missing_checkpoint_topic_is_not_a_first_start_even_with_create() {
     rig.start().wait(LIMIT).unwrap().assert_said(6, &[&topic, "run: walpost init"]);
     rig.configure(|config| config.set("source", "create", "true"));
     let ended = rig.start().wait(LIMIT).unwrap();
-    ended.assert_said(36, &["[checkpoint_missing]", "walpost checkpoint adopt-slot"]);
+    ended.assert_said(36, &["[checkpoint_missing]", "walpost repair --adopt-slot --yes"]);
     // This command creates the topic.
-    rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
+    rig.adopt_slot().assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = rig.start_streaming();
     rig.insert("a", 1, 10);
     rig.consumer().read_ids(&rig.committed(), LIMIT).unwrap();
@@ -466,7 +466,7 @@ fn missing_checkpoint_topic_is_not_a_first_start_even_with_create() {
 #[track_caller]
 fn assert_refused_until_adopted(rig: &Rig, from: i64) {
     rig.insert("a", from, 10);
-    let refusal = ["[checkpoint_missing]", "run: walpost checkpoint adopt-slot"];
+    let refusal = ["[checkpoint_missing]", "run: walpost repair --adopt-slot --yes"];
     rig.start().wait(LIMIT).unwrap().assert_said(36, &refusal);
     // `init` must not write a new checkpoint either.
     rig.call(&["init"]).assert_said(36, &refusal);

@@ -34,9 +34,9 @@ fn unusable_file_exits_with_11_and_hint() {
     let good = fs::read(&path).unwrap();
     let newer = String::from_utf8(good.clone()).unwrap().replace("\"format_version\": 1", "\"format_version\": 2");
     let cases: [(&[u8], &[&str]); 4] = [
-        (&good[..good.len() / 2], &["[checkpoint_damaged]", "walpost checkpoint adopt-slot"]),
-        (b"", &["[checkpoint_damaged] … empty", "walpost checkpoint adopt-slot"]),
-        (b"{\"checksum\": \"\", \"checkpoint\": {}}", &["[checkpoint_damaged]", "walpost checkpoint adopt-slot"]),
+        (&good[..good.len() / 2], &["[checkpoint_damaged]", "walpost repair --adopt-slot --yes"]),
+        (b"", &["[checkpoint_damaged] … empty", "walpost repair --adopt-slot --yes"]),
+        (b"{\"checksum\": \"\", \"checkpoint\": {}}", &["[checkpoint_damaged]", "walpost repair --adopt-slot --yes"]),
         (newer.as_bytes(), &["[checkpoint_format_newer] … 2"]),
     ];
     for (content, patterns) in cases {
@@ -50,13 +50,13 @@ fn unusable_file_exits_with_11_and_hint() {
     rig.call(&["run"]).assert_said(REFUSED, &["Is a directory", "[checkpoint_file_failed] … checkpoint.path"]);
     fs::remove_dir(&path).unwrap();
     fs::rename(path.parent().unwrap(), rig.walpost.folder().join("elsewhere")).unwrap();
-    for command in [&["run"][..], &["init"], &["checkpoint", "forget"], &["checkpoint", "adopt-slot"]] {
+    for command in [&["run"][..], &["init"], &["checkpoint", "forget"], &["repair", "--adopt-slot", "--yes"]] {
         rig.call(command)
             .assert_said(REFUSED, &["No such file or directory", "[checkpoint_file_failed] … checkpoint.path"]);
     }
     fs::create_dir(path.parent().unwrap()).unwrap();
     fs::write(&path, b"damaged").unwrap();
-    rig.call(&["checkpoint", "adopt-slot"]).assert_success();
+    rig.adopt_slot().assert_success();
     rig.insert("key", 10, 10);
     let relay = rig.start_streaming();
     rig.assert_delivered(Repeats::Forbidden);

@@ -108,8 +108,8 @@ fn refuses_advanced_slot_until_adopted() {
     rig.insert("lost", 0, 10);
     rig.sql(&format!("SELECT pg_replication_slot_advance('{name}', pg_current_wal_flush_lsn())"));
     let confirmed = rig.confirmed_lsn();
-    assert_refused(&rig, 24, &[name, &confirmed, "walpost checkpoint adopt-slot"]);
-    rig.call(&["checkpoint", "adopt-slot"]).assert_success();
+    assert_refused(&rig, 24, &[name, &confirmed, "walpost repair --adopt-slot --yes"]);
+    rig.adopt_slot().assert_success();
     rig.assert_resumes_after_the_gap();
 }
 
@@ -120,7 +120,7 @@ fn refuses_recreated_slot() {
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
     rig.insert("lost", 0, 10);
     rig.sql(&format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')"));
-    assert_refused(&rig, 24, &[name, "[slot_ahead]", "walpost checkpoint adopt-slot"]);
+    assert_refused(&rig, 24, &[name, "[slot_ahead]", "walpost repair --adopt-slot --yes"]);
 }
 
 /// Starts a server that retains almost no WAL for a slot.

@@ -136,14 +136,14 @@ fn damaged_or_foreign_checkpoint_file_prevents_a_start_until_fixed() {
     rig.insert("before", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
-    let adopt = |rig: &Rig| rig.call(&["checkpoint", "adopt-slot"]).assert_success();
+    let adopt = |rig: &Rig| rig.adopt_slot().assert_success();
     let good = fs::read_to_string(&path).unwrap();
     fs::write(&path, good.replacen("\"position\"", "\"positron\"", 1)).unwrap();
     assert_refused_until_fixed(
         &mut rig,
         "corrupted",
         11,
-        &["[checkpoint_damaged]", "walpost checkpoint adopt-slot"],
+        &["[checkpoint_damaged]", "walpost repair --adopt-slot --yes"],
         adopt,
     );
     let good = fs::read(&path).unwrap();
@@ -152,7 +152,7 @@ fn damaged_or_foreign_checkpoint_file_prevents_a_start_until_fixed() {
         &mut rig,
         "truncated",
         11,
-        &["[checkpoint_damaged]", "walpost checkpoint adopt-slot"],
+        &["[checkpoint_damaged]", "walpost repair --adopt-slot --yes"],
         adopt,
     );
     let (other, elsewhere) = file_store_rig("damaged_other");
@@ -177,8 +177,8 @@ fn checkpoint_file_damaged_at_runtime_stops_the_relay_with_a_hint() {
         rig.insert("after", seq.next().unwrap(), 1);
         !relay.is_running()
     });
-    relay.wait(LIMIT).unwrap().assert_said(11, &["[checkpoint_damaged]", "walpost checkpoint adopt-slot"]);
-    rig.call(&["checkpoint", "adopt-slot"]).assert_success();
+    relay.wait(LIMIT).unwrap().assert_said(11, &["[checkpoint_damaged]", "walpost repair --adopt-slot --yes"]);
+    rig.adopt_slot().assert_success();
     let relay = start_ready(&mut rig);
     rig.assert_delivered(Repeats::Allowed);
     relay.stop(LIMIT).unwrap().assert_success();

@@ -107,8 +107,8 @@ fn relay_waits_for_a_deleted_checkpoint_topic_and_exits_if_it_returns_empty() {
     assert!(!report.says(": [checkpoint_unreadable] "), "{report}");
     assert!(relay.is_running(), "{}", relay.log());
     shared_kafka().create_topic(&topic, 1).unwrap();
-    relay.wait(LIMIT).unwrap().assert_said(36, &["[checkpoint_missing]", "walpost checkpoint adopt-slot"]);
-    rig.call(&["checkpoint", "adopt-slot"]).assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
+    relay.wait(LIMIT).unwrap().assert_said(36, &["[checkpoint_missing]", "walpost repair --adopt-slot --yes"]);
+    rig.adopt_slot().assert_said(0, &[wording::CHECKPOINT_ADOPTED]);
     let relay = start_ready(&mut rig);
     // The slot has confirmed all earlier records, so adopting it causes no duplicates.
     rig.assert_delivered(Repeats::Forbidden);

@@ -58,7 +58,6 @@ fn upgrade_keeps_grants_numbers_and_old_calls() {
     rig.call(&["init", "--with-enqueue"]).assert_success();
     assert_eq!(rig.sql(settings), before);
     rig.sql(first_form);
-    rig.call(&["check"]).assert_said(5, &["[enqueue_ambiguous]"]);
     let with_enqueue = ["init", "--with-enqueue"];
     rig.sql("CREATE VIEW caller AS SELECT 'walpost.enqueue(text,text,text,jsonb,jsonb,int,text,text,uuid,timestamptz,bool)'::regprocedure");
     rig.call(&with_enqueue).assert_said(4, &["cannot replace walpost.enqueue: view … caller depends"]);

@@ -27,7 +27,8 @@ fn stdout_takes_no_event_from_kafka_without_a_confirmation() {
     rig.call(&["repair", "--fill", "--since", "1h", "--yes"]).assert_said(4, &refusal);
     rig.call(&["check"]).assert_said(5, &refusal);
     rig.call(&["status"]).assert_said(10, &refusal);
-    assert_eq!(run_until_now(&rig, &["--confirm-sink-change"]).records().unwrap().len(), 3);
+    rig.confirm(&run_until_now(&rig, &[]).log).assert_success();
+    assert_eq!(run_until_now(&rig, &[]).records().unwrap().len(), 3);
     run_until_now(&rig, &[]).assert_success();
 }
 
@@ -153,7 +154,8 @@ fn a_poller_needs_the_confirmation_too() {
     rig.call(&["run"]).assert_said(4, &["[sink_change_unconfirmed] … public.outbox"]);
     rig.call(&["check"]).assert_said(5, &["[sink_change_unconfirmed]"]);
     rig.call(&["status"]).assert_said(10, &["[sink_change_unconfirmed]"]);
-    let relay = rig.walpost.begin(&["run", "--confirm-sink-change"]).unwrap();
+    rig.confirm(&rig.call(&["run"]).log).assert_success();
+    let relay = rig.walpost.begin(&["run"]).unwrap();
     relay.wait_for_output(1, LIMIT).unwrap();
 }
 

@@ -403,6 +403,14 @@ impl Rig {
         self.sql(&format!("SELECT pg_drop_replication_slot('{}')", self.database.name()));
     }
 
+    /// Moves the checkpoint to this test's slot, once the server has released that.
+    #[track_caller]
+    pub(crate) fn adopt_slot(&self) -> Ended {
+        let is_free = "SELECT count(*) = 0 FROM pg_replication_slots WHERE active AND database = current_database()";
+        eventually("the slot to be free", || self.value(is_free) == "t");
+        self.call(&["repair", "--adopt-slot", "--yes"])
+    }
+
     /// Returns the pid of the walsender that holds this test's slot.
     pub(crate) fn walsender(&self) -> Option<u32> {
         let name = self.database.name();

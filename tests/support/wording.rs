@@ -7,7 +7,6 @@ pub(crate) const CHECKPOINT_ADOPTED: &str = "is now at the slot's position";
 pub(crate) const CHECKPOINT_COPIED: &str = "copied the checkpoint";
 pub(crate) const CHECKPOINT_FORGOTTEN: &str = "deleted the checkpoint";
 pub(crate) const CHECKPOINT_PARTIAL: &str = "is partly settled";
-pub(crate) const CHECKPOINT_RELAY_RESTARTS: &str = "will restart its stream";
 pub(crate) const CHECKPOINT_WAS_ABSENT: &str = "no checkpoint to delete";
 pub(crate) const CHECK_PASSED: &str = "check passed";
 pub(crate) const DLQ_DELETE_PREVIEW: &str = "nothing was deleted";

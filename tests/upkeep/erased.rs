@@ -56,7 +56,7 @@ fn a_stream_that_starts_earlier_skips_an_erased_event() {
     rig.drop_slot();
     rig.sql("SELECT pg_copy_logical_replication_slot(current_database() || '_copy', current_database())");
     rig.sql("SELECT pg_drop_replication_slot(current_database() || '_copy')");
-    rig.call(&["checkpoint", "adopt-slot"]).assert_success();
+    rig.adopt_slot().assert_success();
     rig.catch_up();
     assert_eq!(records(&rig).len(), 2, "the other event is published again");
     assert_only_the_other_event(&rig);

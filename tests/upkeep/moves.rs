@@ -77,7 +77,6 @@ fn no_command_in_a_copy_changes_the_slot_of_the_original() {
         "repair --fill --since 1h --by created_at --rows-are-kept --yes",
         "repair --recreate --accept-gap --yes",
         "repair --adopt-slot --yes",
-        "checkpoint adopt-slot",
     ] {
         let ended = call(&copy, line);
         assert!(ended.code() != Some(0) && ended.log.contains(slot), "{ended:?}");

@@ -305,7 +305,8 @@ fn reads_the_fixtures_of_format_1() {
     rig.sql("UPDATE events SET created_at = '2020-01-01'");
     let refused = rig.call(&fill);
     refused.assert_said(4, &["[sink_change_unconfirmed] … kafka old:9092"]);
-    rig.call(&[&fill[..], &["--confirm-sink-change"]].concat()).assert_said(0, &["2 rows published"]);
+    rig.confirm(&refused.log).assert_success();
+    rig.call(&fill).assert_said(0, &["2 rows published"]);
     rig.catch_up();
     prune_published(&rig).assert_success();
     assert_eq!(keys(&rig), "listed");

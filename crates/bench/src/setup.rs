@@ -174,8 +174,8 @@ impl<'a> Setup<'a> {
     fn prepare_relay(&self, publication: &str) -> Result<Walpost> {
         let walpost = Walpost::new(self.testbed.program(self.contestant), &self.config(publication))?;
         if self.contestant.is_exactly_once() {
-            // In exactly-once mode, walpost uses a slot that it did not create only after `adopt-slot`.
-            succeed(&walpost, "checkpoint adopt-slot")?;
+            // In exactly-once mode, walpost uses a slot that it did not create only after it has adopted it.
+            succeed(&walpost, "repair --adopt-slot --yes")?;
         }
         let end = self.outbox.database.value("SELECT pg_current_wal_flush_lsn()")?;
         if matches!(self.contestant, Contestant::Backfill | Contestant::Replay) {

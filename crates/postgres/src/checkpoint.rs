@@ -108,7 +108,7 @@ impl Error {
     #[must_use]
     pub fn problem(&self) -> Problem {
         let adopt_slot =
-            || Hint::new("to resume from the slot's confirmed position, run: ").walpost("checkpoint adopt-slot");
+            || Hint::new("to resume from the slot's confirmed position, run: ").walpost("repair --adopt-slot --yes");
         match self {
             Self::Postgres { source } => {
                 let what = "cannot access the checkpoint in the source database";
@@ -324,7 +324,7 @@ impl Checkpoints for Store {
     }
 }
 
-/// Builds a checkpoint at the slot's confirmed position, for a relay's first start or for `adopt-slot`.
+/// Builds a checkpoint at the slot's confirmed position, for a relay's first start or for `repair --adopt-slot`.
 ///
 /// # Errors
 /// The slot has been invalidated, or has no confirmed position.

@@ -141,7 +141,7 @@ impl Error {
                      message.max.bytes in sink.kafka); to skip its transaction instead, advance the slot past it with \
                      pg_replication_slot_advance, then run: ",
                 )
-                .walpost("checkpoint adopt-slot");
+                .walpost("repair --adopt-slot --yes");
                 Problem::new(codes::DLQ_ENTRY_TOO_LARGE, what).cause(cause).hint(hint)
             }
             Self::Ordinal { ordinal } => {

@@ -23,7 +23,7 @@ pub(super) async fn tables(context: &Context) -> Checked {
     let sql = context.sql().await?;
     let settings = context.expanded().await?;
     let mut findings = support::findings(sql, settings).await?;
-    findings.extend(support::outdated_enqueue(sql, &context.configured, settings).await?);
+    findings.extend(support::outdated_enqueue(sql, &context.configured).await?);
     findings.extend(sequences::findings(sql, &context.configured).await?);
     findings.extend(backfill::changed_conditions(sql, settings).await?);
     Ok(findings)

@@ -28,7 +28,7 @@ fn effect_of(command: &Command) -> Effect {
         Command::Init(init) if !init.confirm.is_empty() => Effect::Destroys,
         Command::Repair(repair) if repair.has_recovery_option() => Effect::Destroys,
         Command::Import(import::Import::Debezium(options)) if options.has_position() => Effect::Destroys,
-        Command::Checkpoint(Checkpoint::AdoptSlot(_) | Checkpoint::Forget(_) | Checkpoint::Copy(_))
+        Command::Checkpoint(Checkpoint::Forget(_) | Checkpoint::Copy(_))
         | Command::Prune(_)
         | Command::Remove { .. }
         | Command::Dlq(dlq::Command::Erase(_)) => Effect::Destroys,

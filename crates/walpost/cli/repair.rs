@@ -74,9 +74,6 @@ pub(super) struct Repair {
     /// By default, dead_letter.on_bad_row decides whether such a row moves to the DLQ or stops the fill.
     #[arg(long, requires = "filling")]
     skip_bad: bool,
-    /// Send the fill and all further events to the configured destination, although the relay had another
-    #[arg(long, requires_all = ["filling", "yes"])]
-    confirm_sink_change: bool,
     #[command(flatten)]
     note: Note,
     /// Apply the recovery option instead of previewing it
@@ -94,15 +91,11 @@ impl Repair {
 
     pub(super) fn perform(self) -> Exit {
         let accepts_deletes = self.accept_deletes;
-        let confirms_sink = self.confirm_sink_change;
         let note = self.note.text.clone();
         let grant_to = self.grant_to.clone();
         with_options(crate::config::Purpose::Sending, self.into_options(), async |settings, request| {
             if accepts_deletes {
                 return commands::accept_deletes(settings, request.is_agreed, note).await;
-            }
-            if confirms_sink {
-                Box::pin(commands::confirm_sink(&settings)).await?;
             }
             if request.fill.is_restored {
                 return Box::pin(commands::restore(settings, request, grant_to, note)).await;

@@ -1,4 +1,4 @@
-//! `walpost checkpoint`: shows or changes the checkpoint, either while no relay runs or to fence a running one.
+//! `walpost checkpoint`: shows, copies or deletes the checkpoint.
 
 use std::path::PathBuf;
 
@@ -17,8 +17,6 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::config::settings::Store as StoreKind;
 use crate::exit::{CommandError, Exit};
-use crate::operations::error::start_error;
-use crate::operations::history::Audit;
 use crate::output;
 
 /// A `walpost checkpoint` subcommand.
@@ -26,8 +24,6 @@ use crate::output;
 pub(crate) enum Checkpoint {
     /// Print the checkpoint and the slot's position.
     Show,
-    /// Set the checkpoint to the slot's confirmed position.
-    AdoptSlot,
     /// Delete the checkpoint.
     Forget,
     /// Copy the checkpoint to another store.
@@ -77,7 +73,6 @@ pub(crate) async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcom
     crate::operations::setting_up::polled::require_wal(&settings, "walpost checkpoint")?;
     match action {
         Checkpoint::Show => show(&settings).await,
-        Checkpoint::AdoptSlot => adopt_slot(&settings).await,
         Checkpoint::Forget => forget(&settings).await,
         Checkpoint::Copy(to) => copy(&settings, &to).await,
     }
@@ -135,28 +130,6 @@ fn print_checkpoint(stored: &Stored) {
     if let Some(time) = stored.commit_time {
         report!("            last settled commit at {} ({} ms since 1970)", time.to_rfc3339(), time.unix_millis());
     }
-}
-
-async fn adopt_slot(settings: &Settings) -> Outcome {
-    let (server, slot) = server_and_slot(settings).await?;
-    let Some(slot) = slot else {
-        let what = format!("the slot {} does not exist", settings.slot());
-        let problem = Problem::new(codes::SLOT_MISSING, what).hint(Hint::run("init"));
-        return Err(CommandError::refusal(problem));
-    };
-    let state = startup::compare(&server, Some(&slot), None, &factory::wanted(settings));
-    if matches!(state, StartState::WrongDatabase { .. }) {
-        return Err(start_error(&state));
-    }
-    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    super::repair::adopt_slot(&sql, settings, &server, &slot, &Audit::new(settings, None, &[])).await?;
-    if let Some(pid) = slot.active_pid {
-        report!(
-            "note: process {pid} is using the slot and will restart its stream; if it exits because the slot is ahead \
-             of the checkpoint, run this command again"
-        );
-    }
-    Ok(Exit::Success)
 }
 
 async fn forget(settings: &Settings) -> Outcome {

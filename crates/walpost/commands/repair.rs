@@ -14,7 +14,6 @@ mod restored;
 mod show;
 
 pub(crate) use deletes::accept_deletes;
-pub(super) use recreate::adopt_slot;
 pub(crate) use restored::restore;
 
 use super::Outcome;
@@ -22,7 +21,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::history::Audit;
 use crate::operations::long_reads;
-use crate::operations::recovering::lost_slot::{Diagnosis, Fill};
+use crate::operations::recovering::lost_slot::{Diagnosis, Fill, OnDamage};
 use crate::operations::setting_up::patterns;
 use crate::output;
 use crate::runtime::fill::RepairLock;
@@ -66,7 +65,8 @@ async fn run(configured: &Settings, mut request: Repair, audit: &Audit<'_>) -> O
     let applies = request.is_agreed && request.way.is_some();
     let lock = if applies { Some(RepairLock::take(&settings).await?) } else { None };
     let endpoint = lock.as_ref().map(|lock| lock.session().endpoint());
-    let mut diagnosis = Diagnosis::read(configured, &settings, endpoint).await?;
+    let damage = if request.way == Some(RecoveryOption::AdoptSlot) { OnDamage::Ignore } else { OnDamage::Fail };
+    let mut diagnosis = Diagnosis::read(configured, &settings, endpoint, damage).await?;
     if let Some(warning) = &diagnosis.stale_warning {
         // A report may use a checkpoint that could be stale, but a recovery option must not.
         if request.way.is_some() {

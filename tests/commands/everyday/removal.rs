@@ -135,7 +135,7 @@ fn a_staging_copy_sends_only_its_own_events() {
             "psql $ADMIN_URL -c \"INSERT INTO outbox ({}) VALUES ('order', 2, 'T', '9')\"",
             shop.columns
         ));
-        let sent = shell.run("walpost run -c staging.toml --drain --confirm-sink-change").output;
+        let sent = shell.run("walpost run -c staging.toml --drain").output;
         assert!(sent.lines().count() == 1 && sent.contains(r#""value":"9""#), "{sent}");
         shell.run("export WALPOST_CONFIG=staging.toml; walpost wait; walpost check");
         assert_eq!(values(&shop, ROUTE), ["1"]);

@@ -109,7 +109,7 @@ fn assert_nothing_leaks(label: &str, is_in_topic: bool) {
         rig.keep_all_in_kafka();
         let by_owner = rig.database.url();
         set_source_url(&mut rig, &by_owner);
-        rig.call(&["checkpoint", "adopt-slot"]).assert_success();
+        rig.adopt_slot().assert_success();
         rig.init();
         set_source_url(&mut rig, &url);
     }

@@ -50,7 +50,7 @@ fn assert_exits(rig: &Rig, inject: impl FnOnce(), patterns: &[&str]) -> Ended {
     let after_bad_row = rig.value("SELECT pg_current_wal_insert_lsn()");
     rig.insert("key", 11, 10);
     let patterns =
-        [&["[transaction_undecodable]", "walpost repair --fill", "walpost checkpoint adopt-slot"], patterns].concat();
+        [&["[transaction_undecodable]", "walpost repair --fill", "walpost repair --adopt-slot --yes"], patterns].concat();
     relay.wait(LIMIT).unwrap().assert_said(4, &patterns);
     let restarted = rig.start().wait(LIMIT).unwrap();
     restarted.assert_said(4, &patterns);
@@ -71,7 +71,7 @@ fn statement<'a>(text: &'a str, start: &str) -> &'a str {
 #[track_caller]
 fn skip_and_resume(rig: &Rig, advance: &str) {
     rig.sql(advance);
-    rig.call(&["checkpoint", "adopt-slot"]).assert_success();
+    rig.adopt_slot().assert_success();
     rig.sql("DELETE FROM outbox WHERE aggregateid = 'lost'");
     let relay = rig.start();
     rig.assert_delivered(Repeats::Forbidden);

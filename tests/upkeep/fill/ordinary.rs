@@ -97,13 +97,13 @@ fn a_prune_needs_the_flag_or_the_setting_and_hides_no_other_delete() {
 }
 
 #[test]
-fn checkpoint_adopt_slot_warns_of_skipped_events_and_records_them() {
+fn adopting_the_slot_warns_of_skipped_events_and_records_them() {
     let shop = Ordinary::prepare(&*WALPOST, Mode::Wal).unwrap();
-    assert_eq!(call(&shop, "checkpoint adopt-slot").log, "");
+    assert_eq!(call(&shop, "repair --adopt-slot --yes").log, "");
     publish_one_row(&shop);
     shop.insert(ROUTE, "7", "1").unwrap();
     shop.value("SELECT pg_replication_slot_advance('walpost', pg_current_wal_lsn())").unwrap();
-    let adopted = call(&shop, "checkpoint adopt-slot");
+    let adopted = call(&shop, "repair --adopt-slot --yes");
     adopted.assert_said(0, &["warning: [adoption_skips_events]"]);
     call(&shop, "history").assert_said(0, &["adopt slot", "LOSES"]);
     let remedy = adopted.log.trim().rsplit_once("walpost ").unwrap().1;

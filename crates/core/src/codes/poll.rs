@@ -114,8 +114,6 @@ section! {
     ROW_RETRYING = "row_retrying" (Passing): "A row's topic is missing or denied; the relay retries the row.";
     ROW_DEAD = "row_dead" (Passing): "A row cannot be published, and blocks its key. Replay or drop it.";
     NEEDS_WAL_MODE = "needs_wal_mode": "The command or option does not exist in poll mode.";
-    ENQUEUE_AMBIGUOUS = "enqueue_ambiguous" (Lasting):
-        "The function has forms of two releases, so calls fail. Run `walpost init --with-enqueue`.";
     ENQUEUE_BROKEN = "enqueue_broken" (Lasting):
         "The outbox has changed, so calls fail. Run `walpost init --with-enqueue`.";
     ENQUEUE_EXISTS = "enqueue_exists":

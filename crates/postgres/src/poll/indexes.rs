@@ -47,7 +47,7 @@ pub(super) fn fingerprint(sql: &Sql) -> String {
     format!("{:016x}", u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()))
 }
 
-/// Returns whether an instance that may need other indexes is running. Version 0.6.0 does not record which it needs.
+/// Returns whether an instance that may need other indexes is running.
 pub(crate) async fn has_instance_with_others(session: &Session, sql: &Sql) -> Result<bool, Error> {
     let mut query =
         format!("SELECT FROM walpost.poller WHERE outbox = {} AND expires_at > clock_timestamp()", sql.name);

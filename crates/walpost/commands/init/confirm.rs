@@ -40,16 +40,6 @@ pub(crate) async fn confirm(settings: Settings, names: &[String]) -> Outcome {
     Err(CommandError::of_all(Exit::SourceRefused, remaining.into_iter().map(|change| change.finding)))
 }
 
-/// Confirms the configured destination for `--confirm-sink-change`, and nothing else.
-pub(crate) async fn confirm_sink(settings: &Settings) -> Result<(), CommandError> {
-    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    if let Some(confirmed) = confirmation::confirm_destination(&sql, settings).await? {
-        Audit::new(settings, None, &[]).begin(OPERATION, &settings.sink_place()).await.finish(0).await;
-        tracing::info!(code = "sink_recorded", "{confirmed}");
-    }
-    Ok(())
-}
-
 /// Returns what was confirmed, unless the configuration has no such change.
 async fn confirm_setting(sql: &sql::Session, settings: &Settings, name: &str) -> Result<Option<Hint>, CommandError> {
     if destination::name_of_change(sql, settings).await?.as_deref() == Some(name) {

@@ -47,7 +47,7 @@ pub(super) async fn say_if_set_up(
     if plan.changes_anything() {
         return Ok(());
     }
-    let outdated = support::outdated_enqueue(sql, settings, settings).await?;
+    let outdated = support::outdated_enqueue(sql, settings).await?;
     problems::print(&outdated, "warning", output::report_problem);
     if run == Run::Plain && plan.finds_all_set_up() && outdated.is_empty() {
         report!("the database is already set up");

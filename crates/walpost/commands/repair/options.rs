@@ -46,7 +46,7 @@ pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &LossAnalysis, fill: &Fi
             .slot
             .as_ref()
             .and_then(|slot| slot.confirmed)
-            .is_none_or(|confirmed| adoption_loss(Some(&diagnosis.state), confirmed).is_some()),
+            .is_none_or(|confirmed| adoption_loss(&diagnosis.state, confirmed).is_some()),
         command: command("repair --adopt-slot --yes"),
         outcome: unless_blocked(adopting(diagnosis)),
     };
@@ -85,23 +85,21 @@ pub(super) fn adopting(diagnosis: &Diagnosis) -> Result<String, Vec<Problem>> {
         "loses nothing that this server has, because the WAL from {confirmed} on is retained; duplicates any rows \
          already published after that position"
     );
-    Ok(adoption_loss(Some(&diagnosis.state), confirmed).unwrap_or(loses_nothing))
+    Ok(adoption_loss(&diagnosis.state, confirmed).unwrap_or(loses_nothing))
 }
 
-/// Says which unpublished rows a slot at this position no longer has. An unreadable checkpoint has no state.
-pub(super) fn adoption_loss(state: Option<&StartState>, confirmed: Lsn) -> Option<String> {
+/// Says which unpublished rows a slot at this position no longer has.
+pub(super) fn adoption_loss(state: &StartState, confirmed: Lsn) -> Option<String> {
     Some(match state {
-        Some(
-            StartState::Resume { .. }
-            | StartState::ResumePromoted { .. }
-            | StartState::Future { .. }
-            | StartState::CheckpointMissing { .. },
-        ) => return None,
-        Some(StartState::Promoted { switch: Some(switch), .. }) if confirmed <= *switch => return None,
-        Some(StartState::SlotAhead { position, .. }) => {
+        StartState::Resume { .. }
+        | StartState::ResumePromoted { .. }
+        | StartState::Future { .. }
+        | StartState::CheckpointMissing { .. } => return None,
+        StartState::Promoted { switch: Some(switch), .. } if confirmed <= *switch => return None,
+        StartState::SlotAhead { position, .. } => {
             format!("LOSES the unpublished rows committed between {position} and {confirmed}; duplicates nothing")
         }
-        Some(StartState::Promoted { switch: Some(switch), .. }) => format!(
+        StartState::Promoted { switch: Some(switch), .. } => format!(
             "LOSES the rows that this server committed between its promotion at {switch} and {confirmed}; duplicates \
              any rows already published after that position"
         ),

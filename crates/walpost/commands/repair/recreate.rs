@@ -5,10 +5,9 @@ use walpost_core::continuity::Occasion;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
-use walpost_core::wal::startup::{ServerState, SlotState};
+use walpost_core::wal::startup::SlotState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::{inspect, repair};
-use walpost_postgres::client::sql;
 use walpost_postgres::wal::temporary::unreadable::precedes_publication;
 
 use super::{Diagnosis, Fill, Outcome, options};
@@ -19,7 +18,7 @@ use crate::operations::checking::reused_ids;
 use crate::operations::history::Audit;
 use crate::operations::recovering::continuity;
 use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
-use crate::operations::recovering::lost_slot::{impossible, unfinished};
+use crate::operations::recovering::lost_slot::impossible;
 use crate::operations::setting_up::older_rows;
 use crate::operations::setting_up::wanted::Choice;
 use crate::output;
@@ -34,32 +33,19 @@ pub(super) async fn adopt(diagnosis: &Diagnosis, is_agreed: bool, audit: &Audit<
         return Ok(Exit::Success);
     }
     let Some(slot) = &diagnosis.slot else { return Ok(Exit::SlotMissing) };
-    adopt_slot(&diagnosis.sql, &diagnosis.configured, &diagnosis.server, slot, audit).await?;
+    adopt_slot(diagnosis, slot, audit).await?;
     output::report(Hint::new("to resume streaming, run: ").walpost("run"));
     Ok(Exit::Success)
 }
 
-/// Moves the checkpoint to the slot at once, records that, and warns of its effects. It also replaces a checkpoint that
-/// cannot be read.
-pub(crate) async fn adopt_slot(
-    sql: &sql::Session,
-    settings: &Settings,
-    server: &ServerState,
-    slot: &SlotState,
-    audit: &Audit<'_>,
-) -> Result<(), CommandError> {
+/// Moves the checkpoint to the slot, records that, and warns of its effects.
+async fn adopt_slot(diagnosis: &Diagnosis, slot: &SlotState, audit: &Audit<'_>) -> Result<(), CommandError> {
+    let Diagnosis { sql, configured: settings, server, stored, state, .. } = diagnosis;
     let mut store = factory::store(settings);
-    let mut stored = None;
-    let mut state = None;
-    if let Ok((found, _)) = store.peek().await {
-        let idle = SlotState { active_pid: None, ..slot.clone() };
-        state = Some(unfinished::start_state(sql, settings, server, Some(&idle), found.as_ref()).await?);
-        stored = found;
-    }
     continuity::claim(sql, settings, server, stored.as_ref()).await?;
     // No skipped row may count as published.
     continuity::apply(sql, settings, Occasion::Skip).await?;
-    let loss = slot.confirmed.and_then(|confirmed| options::adoption_loss(state.as_ref(), confirmed));
+    let loss = slot.confirmed.and_then(|confirmed| options::adoption_loss(state, confirmed));
     let entry = audit.begin("adopt slot", loss.as_deref().unwrap_or("loses nothing")).await;
     let adopted = store.adopt_slot(server, slot, &factory::wanted(settings)).await?;
     entry.finish(0).await;

@@ -39,11 +39,11 @@ fn version(relay: &Readiness) -> String {
     let Readiness::Responded { response, .. } = relay else {
         return format!("this command is walpost {own}; only the relay's HTTP port can tell its version");
     };
-    match response["version"].as_str() {
-        Some(running) if running == own => format!("walpost {own}"),
-        Some(running) => format!("the relay is walpost {}, and this command is {own}", printable(running)),
-        None => format!("the relay is walpost 0.6.0 or earlier, and this command is {own}"),
+    let running = response["version"].as_str().unwrap_or("of an unknown version");
+    if running == own {
+        return format!("walpost {own}");
     }
+    format!("the relay is walpost {}, and this command is {own}", printable(running))
 }
 
 pub(super) async fn print_objects(context: &Context) {

@@ -87,6 +87,14 @@ impl Default for Fill {
     }
 }
 
+/// How a diagnosis treats a damaged checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnDamage {
+    Fail,
+    /// It counts as absent, because the caller replaces it.
+    Ignore,
+}
+
 /// The state of the server, the slot and the checkpoint, with the connections used to read it.
 pub(crate) struct Diagnosis {
     /// The settings before their table patterns were expanded.
@@ -126,6 +134,7 @@ impl Diagnosis {
         configured: &Settings,
         settings: &Settings,
         endpoint: Option<&Endpoint>,
+        on_damage: OnDamage,
     ) -> Result<Self, CommandError> {
         let connection = settings.connection();
         let sql = match endpoint {
@@ -138,9 +147,12 @@ impl Diagnosis {
         let slot = inspect::slot_state(&sql, settings.slot()).await?;
         let mut store = factory::store(settings);
         let can_store_checkpoint = !wanted.requires(RelayTable::Checkpoint) || facts.has(RelayTable::Checkpoint);
-        let (stored, stale_warning) = match can_store_checkpoint {
-            true => store.peek().await?,
-            false => (None, None),
+        let peeked = if can_store_checkpoint { store.peek().await } else { Ok((None, None)) };
+        let (stored, stale_warning) = match peeked {
+            Err(error) if on_damage == OnDamage::Ignore && error.problem().code == codes::CHECKPOINT_DAMAGED => {
+                (None, None)
+            }
+            peeked => peeked?,
         };
         let server = inspect::server_state(&sql, connection).await?;
         let state = unfinished::start_state(&sql, settings, &server, slot.as_ref(), stored.as_ref()).await?;

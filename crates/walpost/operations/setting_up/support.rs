@@ -7,7 +7,6 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::objects::{Functions, RelayTable, TableAccess};
-use walpost_postgres::set_up::enqueue::installed::ambiguous_enqueue;
 use walpost_postgres::set_up::enqueue::stale::broken_enqueue;
 use walpost_postgres::set_up::{self, Facts};
 
@@ -44,13 +43,9 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
     Ok(findings)
 }
 
-/// Reports the `enqueue` functions that no longer fit their tables. `expanded` includes the tables of patterns.
-pub(crate) async fn outdated_enqueue(
-    sql: &sql::Session,
-    configured: &Settings,
-    expanded: &Settings,
-) -> Result<Vec<Finding>, PostgresError> {
-    let mut findings = Vec::from_iter(ambiguous_enqueue(sql, expanded.outboxes()).await?);
+/// Reports the `enqueue` functions that no longer fit their tables.
+pub(crate) async fn outdated_enqueue(sql: &sql::Session, configured: &Settings) -> Result<Vec<Finding>, PostgresError> {
+    let mut findings = Vec::new();
     for outbox in wanted::with_enqueue(configured) {
         findings.extend(broken_enqueue(sql, outbox).await?);
     }

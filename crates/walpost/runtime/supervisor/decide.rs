@@ -239,7 +239,7 @@ impl Relay<'_> {
     /// Returns the commands that advance the slot to `to`.
     fn advance_commands(self, to: &str) -> Hint {
         let advance = Hint::default().sql(format!("SELECT pg_replication_slot_advance('{}', {to})", self.slot));
-        if self.keeps_a_checkpoint { advance.text(", then ").walpost("checkpoint adopt-slot") } else { advance }
+        if self.keeps_a_checkpoint { advance.text(", then ").walpost("repair --adopt-slot --yes") } else { advance }
     }
 }
 

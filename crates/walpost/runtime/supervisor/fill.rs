@@ -25,7 +25,7 @@ use crate::config::Settings;
 
 use crate::operations::history::Audit;
 use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
-use crate::operations::recovering::lost_slot::{Diagnosis, Fill, unfinished};
+use crate::operations::recovering::lost_slot::{Diagnosis, Fill, OnDamage, unfinished};
 use crate::operations::setting_up::patterns;
 use crate::output::counted;
 use crate::runtime::fill::{self, Plan, RepairLock};
@@ -75,7 +75,7 @@ impl Supervisor {
     async fn prepare_fill(&mut self, refused: &StartState) -> Result<(Plan, RepairLock), AttemptEnd> {
         let lock = RepairLock::take(&self.settings).await.map_err(AttemptEnd::FillFailed)?;
         let settings = patterns::expand(self.settings.clone()).await?;
-        let diagnosis = Diagnosis::read(&self.settings, &settings, Some(lock.session().endpoint())).await;
+        let diagnosis = Diagnosis::read(&self.settings, &settings, Some(lock.session().endpoint()), OnDamage::Fail).await;
         let mut diagnosis = diagnosis.map_err(AttemptEnd::FillFailed)?;
         diagnosis.is_automatic = true;
         let Diagnosis { sql, server, state, stored, .. } = &diagnosis;

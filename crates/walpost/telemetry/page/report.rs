@@ -63,7 +63,6 @@ pub(crate) struct PageProblem {
     /// The path and anchor of the runbook entry.
     pub(crate) runbook: String,
     /// The problem, its cause and its next step, in the words of `walpost status`.
-    #[serde(default)]
     pub(crate) lines: Vec<Line>,
 }
 

@@ -171,7 +171,7 @@ impl StartState {
             Self::SlotOnly { .. } => Hint::new("to see the stored positions, run: ").walpost("checkpoint show"),
             Self::CheckpointMissing { .. } => {
                 Hint::new("if nothing was published yet or duplicates are acceptable, run: ")
-                    .walpost("checkpoint adopt-slot")
+                    .walpost("repair --adopt-slot --yes")
                     .also("if the checkpoint is in another store, use that store's configuration and run: ")
                     .walpost("checkpoint copy --to kafka")
                     .also("to see the recovery options, run: ")
@@ -199,7 +199,7 @@ impl StartState {
                 .sql(drop_slot(slot))
                 .text(")"),
             Self::SlotAhead { .. } => {
-                see_options().also("to LOSE the rows in the gap instead, run: ").walpost("checkpoint adopt-slot")
+                see_options().also("to LOSE the rows in the gap instead, run: ").walpost("repair --adopt-slot --yes")
             }
             Self::SlotUnfinished { slot } | Self::SlotPhysical { slot } | Self::WrongPlugin { slot, .. } => {
                 Hint::new("set source.slot to another name, or drop this slot (")

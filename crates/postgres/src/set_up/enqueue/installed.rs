@@ -36,23 +36,3 @@ pub(crate) async fn other_target(session: &Session, outbox: &Outbox) -> Result<O
     .sql(format!("DROP FUNCTION {}", row.text(1).unwrap_or_default()));
     Ok(Some(Finding::error(codes::ENQUEUE_EXISTS, format!("outbox {}", outbox.table), message, remedy)))
 }
-
-/// Returns a finding for each function of these outboxes that has a form of an earlier release beside the current one.
-pub async fn ambiguous_enqueue(session: &Session, outboxes: &[Outbox]) -> Result<Vec<Finding>, Error> {
-    const AMBIGUOUS: &str = "
-SELECT DISTINCT proname FROM pg_proc JOIN pg_namespace AS schema ON schema.oid = pronamespace
-WHERE nspname = 'walpost' AND 'lock_key' = ANY (proargnames)
-GROUP BY proname, proargtypes[0] HAVING count(*) > 1";
-    let mut findings = Vec::new();
-    for row in session.text_rows(AMBIGUOUS).await? {
-        let Some(name) = outboxes.iter().map(enqueue_name).find(|name| row.text(0) == Some(name)) else { continue };
-        let message = "the application's calls fail, because an earlier release has added its own form of the function";
-        findings.push(Finding::error(
-            codes::ENQUEUE_AMBIGUOUS,
-            format!("walpost.{name}"),
-            message,
-            Hint::run("init --with-enqueue"),
-        ));
-    }
-    Ok(findings)
-}

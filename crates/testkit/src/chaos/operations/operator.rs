@@ -260,13 +260,27 @@ impl Round<'_> {
         Ok(())
     }
 
+    /// Confirms the change of sink that `check` names, if it names one.
+    fn confirm_sink(&self) -> Result<(), Error> {
+        let walpost = &self.relays[FIRST].walpost;
+        let checked = walpost.call(&["check"])?;
+        if let Some((_, rest)) = checked.output.split_once("--confirm sink-") {
+            let hash: String = rest.chars().take_while(char::is_ascii_hexdigit).collect();
+            walpost.call(&["init", "--confirm", &format!("sink-{hash}")])?;
+        }
+        Ok(())
+    }
+
     /// Runs an instance of the first relay with the stdout sink, for a moment.
     fn run_with_stdout(&mut self, is_confirmed: bool) -> Result<Finished, Error> {
         // The supervisor must not start another instance with the changed file.
         let replicas = std::mem::take(&mut self.relays[FIRST].replicas);
         let config = self.relays[FIRST].config.clone();
         self.relays[FIRST].walpost.configure(&config.clone().stdout())?;
-        let running = self.begin(FIRST, if is_confirmed { "run --confirm-sink-change" } else { "run" })?;
+        if is_confirmed {
+            self.confirm_sink()?;
+        }
+        let running = self.begin(FIRST, "run")?;
         let deadline = self.clock.now() + Duration::from_secs(2);
         while running.is_running() && self.clock.now() < deadline {
             self.pause(Duration::from_millis(50))?;

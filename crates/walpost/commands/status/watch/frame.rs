@@ -4,7 +4,7 @@ use indicatif::HumanBytes;
 
 use crate::commands::dlq::printable;
 use crate::output::Line;
-use crate::telemetry::page::report::{Details, Gauges, Level, PageProblem, Point, Report, Topic};
+use crate::telemetry::page::report::{Details, Gauges, Level, Point, Report, Topic};
 
 /// The number of points in a chart, which covers 80 seconds.
 const CHART_WIDTH: usize = 40;
@@ -14,7 +14,10 @@ const MAX_TOPICS: usize = 5;
 const MAX_FAILED_ROWS: usize = 3;
 
 pub(super) fn lines(report: &Report) -> Vec<Line> {
-    let of_level = |level| report.problems.iter().filter(move |problem| problem.level == level).flat_map(problem_lines);
+    let of_level = |level| {
+        let problems = report.problems.iter().filter(move |problem| problem.level == level);
+        problems.flat_map(|problem| problem.lines.clone())
+    };
     let mut lines = vec![Line::new("status", &report.summary)];
     lines.extend(of_level(Level::Error));
     lines.extend(report.failed.iter().cloned());
@@ -30,15 +33,6 @@ pub(super) fn lines(report: &Report) -> Vec<Line> {
         None => lines.push(Line::new("note", "names and messages are hidden; to see them, set http.token")),
     }
     lines
-}
-
-fn problem_lines(problem: &PageProblem) -> Vec<Line> {
-    if !problem.lines.is_empty() {
-        return problem.lines.clone();
-    }
-    // An earlier release sends only these parts.
-    let message = problem.message.as_ref().unwrap_or(&problem.title);
-    vec![Line::new("problem", printable(message)), Line::new("hint", printable(&problem.next_step))]
 }
 
 fn charts(report: &Report) -> Vec<Line> {

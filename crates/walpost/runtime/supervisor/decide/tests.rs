@@ -122,7 +122,7 @@ fn maps_each_attempt_end_to_its_decision() {
             "[checkpoint_file_locked]",
         ),
         ("too new", End::Checkpoint(StoreError::NewerFormat { found: 9 }.into()), "11", "format 9"),
-        ("damaged", End::Checkpoint(file_damaged().into()), "11", "walpost checkpoint adopt-slot"),
+        ("damaged", End::Checkpoint(file_damaged().into()), "11", "walpost repair --adopt-slot --yes"),
         ("read-only", End::Checkpoint(file_refused(ErrorKind::ReadOnlyFilesystem).into()), "11", "checkpoint.path"),
         ("a full disk", End::Checkpoint(file_refused(ErrorKind::StorageFull).into()), "retry", FILE),
         ("a missing directory", End::CheckpointUnavailable(file_refused(ErrorKind::NotFound).into()), "retry", FILE),
@@ -180,7 +180,7 @@ fn undecodable_transaction_exits_with_position_and_recovery_options() {
         let words =
             ["no [SQLSTATE 22012]", place, "[transaction_undecodable]", "walpost repair --fill --since TIME", &way];
         assert!(words.iter().all(|word| message.says(word)), "{message}");
-        assert!(message.contains("walpost checkpoint adopt-slot"), "{message}");
+        assert!(message.contains("walpost repair --adopt-slot --yes"), "{message}");
         assert_eq!(message.contains("pg_copy_logical_replication_slot('orders'"), commit.is_none(), "{message}");
         assert!(!decided_with(ending(commit), false).1.contains("adopt-slot"), "{message}");
     }
@@ -215,7 +215,7 @@ fn inaccessible_topic_exits_at_startup_and_retries_after_streaming() {
 fn skip_hint_mentions_adopt_slot_only_with_separate_checkpoint() {
     let advance = "pg_replication_slot_advance('orders', '0/10'::pg_lsn + 1)";
     for (keeps_a_checkpoint, end) in
-        [(true, format!("{advance}, then walpost checkpoint adopt-slot")), (false, advance.to_owned())]
+        [(true, format!("{advance}, then walpost repair --adopt-slot --yes")), (false, advance.to_owned())]
     {
         for ending in [ended(Cause::Broken(bad_row())), undelivered(DeliveryClass::Row)] {
             let (_, message) = decided_with(ending, keeps_a_checkpoint);
