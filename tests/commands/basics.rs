@@ -576,9 +576,13 @@ fn closed_stdout_exits_with_8_and_next_run_publishes_unread_rows() {
 #[test]
 fn closed_stdout_does_not_interrupt_commands() {
     let rig = Rig::with_tables("closed", &["public.outbox"]);
-    for arguments in
-        [&["init", "--dry-run"] as &[_], &["init"], &["check"], &["checkpoint", "show"], &["repair", "--adopt-slot", "--yes"]]
-    {
+    for arguments in [
+        &["init", "--dry-run"] as &[_],
+        &["init"],
+        &["check"],
+        &["checkpoint", "show"],
+        &["repair", "--adopt-slot", "--yes"],
+    ] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         let (code, log) = Redirected::start(&rig, arguments, writer).wait();

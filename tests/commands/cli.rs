@@ -216,13 +216,8 @@ fn every_command_reports_unreachable_postgres_the_same_way() {
     let directory = TempDir::new();
     let path = directory.write("walpost.toml", MINIMAL_CONFIG);
     let pattern = r#"[postgres_unreachable] … 127.0.0.1:1 … "app" … "walpost" … Connection refused … source.url"#;
-    for arguments in [
-        &["init"][..],
-        &["repair"],
-        &["checkpoint", "show"],
-        &["checkpoint", "forget"],
-        &["dlq", "list"],
-    ] {
+    for arguments in [&["init"][..], &["repair"], &["checkpoint", "show"], &["checkpoint", "forget"], &["dlq", "list"]]
+    {
         let CommandOutput { code, errors, .. } = walpost(&[arguments, &["-c", &path]].concat(), &[]);
         assert_eq!(code, 12, "{arguments:?}: {errors}");
         assert_eq!(errors.count_lines(pattern), 1, "{arguments:?}: {errors}");

@@ -137,9 +137,7 @@ fn refuses_if_a_changed_setting_hides_dead_letters() {
 #[test]
 #[ignore = "slow: starts many processes or waits for timers"]
 fn keeps_rows_that_a_moved_slot_has_skipped() {
-    for repair in
-        [&["repair", "--adopt-slot", "--yes"] as &[_], &["checkpoint", "forget"]]
-    {
+    for repair in [&["repair", "--adopt-slot", "--yes"] as &[_], &["checkpoint", "forget"]] {
         let (rig, _) = events_rig("prune_skipped");
         rig.init();
         rig.catch_up();

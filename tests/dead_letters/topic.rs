@@ -118,7 +118,7 @@ fn dead_letters_round_trip_and_duplicates_reuse_their_entry() {
     assert_eq!(fixture.wait(store.marked(100, false)).unwrap().len(), 2, "the entry parked behind it waits");
     let (listed, shown) = fixture.wait(admin.show(first.0)).unwrap().unwrap();
     assert_eq!(
-        (listed.state.as_str(), listed.attempts),
+        (listed.state.word(), listed.attempts),
         ("replay", 2),
         "the admin shows the state that it read at the start"
     );
@@ -126,8 +126,8 @@ fn dead_letters_round_trip_and_duplicates_reuse_their_entry() {
     let mut admin =
         fixture.wait(walpost_kafka::DlqAdmin::open(&settings(shared_kafka()), "orders", &fixture.topic)).unwrap();
     let (listed, shown) = fixture.wait(admin.show(first.0)).unwrap().unwrap();
-    assert_eq!((listed.state.as_str(), listed.attempts), ("waiting", 3));
-    assert_eq!(listed.marked_by.as_deref(), Some("walpost (alice@box)"));
+    assert_eq!((listed.state.word(), listed.attempts), ("waiting", 3));
+    assert_eq!(listed.stored.marked_by.as_deref(), Some("walpost (alice@box)"));
     assert_eq!(shown.cause, row_error("larger still"));
     fixture.wait(store.conclude(&[(marked[2].id, Conclusion::Sent), (marked[3].id, Conclusion::Dropped)])).unwrap();
     fixture.wait(store.conclude(&[(marked[2].id, Conclusion::Dropped)])).unwrap();

@@ -92,7 +92,8 @@ impl Fixture {
         let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&self.topic("events")]).unwrap();
         let events = consumer.read_to_end(LIMIT).unwrap().iter().map(|record| record.value_text()).collect();
         let entries = self.admin().list(&Filter::default(), -1);
-        let entries = entries.iter().map(|listed| format!("{} {}", listed.ordinal, listed.state)).collect();
+        let entries =
+            entries.iter().map(|listed| format!("{} {}", listed.stored.ordinal, listed.state.word())).collect();
         let checkpoint = self.wait(self.checkpoints().load()).unwrap();
         (events, entries, checkpoint.map(|checkpoint| checkpoint.position.get()))
     }
@@ -184,7 +185,7 @@ fn replay_commits_with_its_sent_state_and_the_sink_shares_the_stores_index() {
     assert!(!sink.write_dead_letter(&dead_letter(1, "a", Cause::Parked)).unwrap());
     fixture.wait(sink.commit(&fixture.checkpoint(3))).unwrap();
     fixture.wait_for(&["again"], &["0 sent", "1 replay"], 3);
-    let attempts: Vec<i32> =
+    let attempts: Vec<i64> =
         fixture.admin().list(&Filter::default(), -1).iter().map(|listed| listed.attempts).collect();
     assert_eq!(attempts, [2, 2]);
     fixture.wait(sink.close(Duration::from_secs(5)));

@@ -1,5 +1,6 @@
 //! A row whose route makes no legal topic parks its key in all routes.
 
+use serde_json::Value;
 use walpost_testkit::destinations::{Reply, Server as _, Webhook};
 use walpost_testkit::servers::shared_kafka;
 
@@ -170,4 +171,16 @@ fn dlq_topic_keeps_the_key_parked_across_a_restart() {
     let mut consumer = rig.consumer();
     let ids: Vec<_> = consumer.read_count(4, LIMIT).unwrap().iter().filter_map(|record| record.id()).collect();
     assert_eq!(ids, ["4", "1", "2", "3"]);
+}
+
+#[test]
+fn parked_event_is_shown_with_its_own_route() {
+    let (shop, _receiver) = shop_and_receiver("wal");
+    insert(&shop, &[("'new customer'", "42", 1), ("'order'", "42", 2)]);
+    call(&shop.rig, "run --drain");
+    let listed = call(&shop.rig, "dlq list --json").output;
+    let routes = Vec::from_iter(listed.lines().map(|line| line.parse::<Value>().unwrap()["route"].clone()));
+    assert_eq!(routes, ["new customer", "order"]);
+    call(&shop.rig, "dlq show 2").assert_said(0, &["behind an earlier entry", "route: … order"]);
+    call(&shop.rig, "dlq show 2 --json").assert_said(0, &[r#""route":"order""#]);
 }

@@ -116,7 +116,9 @@ impl CheckpointError {
                 format!("the checkpoint of relay \"{relay}\" in topic \"{topic}\" is damaged"),
             )
             .cause(reason)
-            .hint(Hint::new("to resume from the slot's confirmed position, run: ").walpost("repair --adopt-slot --yes")),
+            .hint(
+                Hint::new("to resume from the slot's confirmed position, run: ").walpost("repair --adopt-slot --yes"),
+            ),
             Self::Backwards { stored, offered } => Problem::new(
                 codes::CHECKPOINT_BACKWARDS,
                 format!("cannot move the checkpoint back from {stored} to {offered}"),

@@ -66,7 +66,7 @@ mod unroutable;
 pub mod waiting;
 pub mod write;
 
-pub use admin::{Blocking, Summary};
+pub use admin::Summary;
 pub use lease::Instance;
 pub use prune::Pruning;
 pub use read::Reader;

@@ -24,7 +24,7 @@ use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::operations::reconfiguring::orphaned_dlq;
-use crate::operations::rows::dead_letters::{Heads, name_of, reason_of};
+use crate::operations::rows::dead_letters::Heads;
 use crate::output::counted;
 
 /// How long to wait for the brokers.
@@ -80,11 +80,11 @@ async fn query_topic(settings: &Settings) -> Result<Tally, dlq::Error> {
     let mut heads = Heads::default();
     let add = |mut entry: Listed| {
         summary.entries += 1;
-        summary.roots += i64::from(reason_of(&entry) == Reason::Failed);
-        summary.marked += i64::from(entry.state != State::Waiting.word());
-        summary.oldest = summary.oldest.max(Some(entry.age));
+        summary.roots += i64::from(entry.row_reason() == Reason::Failed);
+        summary.marked += i64::from(entry.state != State::Waiting);
+        summary.oldest = summary.oldest.max(entry.age);
         heads.pass_on_reason(&mut entry);
-        counts.add(name_of(&entry), 1);
+        counts.add(entry.name(), 1);
     };
     AnyDlqAdmin::open(settings)
         .await?

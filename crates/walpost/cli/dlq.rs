@@ -348,8 +348,7 @@ impl ValueEnum for ColumnValue<CauseKind> {
     }
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
-        let stored = self.0.word();
-        Some(PossibleValue::new(commands::shown_cause(stored)).alias(stored))
+        Some(PossibleValue::new(commands::shown_cause(self.0)).alias(self.0.word()))
     }
 }
 

@@ -43,7 +43,6 @@ use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::operations::history::{Audit, operator_name};
 use crate::operations::reconfiguring::added_outboxes;
-use crate::operations::rows::dead_letters::name_of;
 use crate::operations::setting_up::polled::Polled;
 use crate::{output, progress};
 
@@ -138,7 +137,7 @@ pub(crate) async fn dlq(settings: Settings, mut action: Dlq, note: Option<String
         narrow_to_failed(&admin, filter).await?;
     }
     match action {
-        Dlq::List { filter, is_json } => list(&admin, &settings, &filter, is_json).await,
+        Dlq::List { filter, is_json } => list(&mut admin, &settings, &filter, is_json).await,
         Dlq::Show { id, form, fetches } => {
             let rows = fetches.then(|| dlq::reader(&settings));
             show(&mut admin, &settings, (id, form), rows).await
@@ -185,7 +184,7 @@ fn print_warnings(admin: &AnyDlqAdmin) {
 async fn narrow_to_failed(admin: &AnyDlqAdmin, filter: &mut Filter) -> Result<(), CommandError> {
     let mut ids = Vec::new();
     let keep = |entry: Listed| {
-        if entry.state != State::Waiting.word() || name_of(&entry) == Name::Failed {
+        if entry.state != State::Waiting || entry.name() == Name::Failed {
             ids.push(entry.id);
         }
     };
@@ -217,7 +216,7 @@ async fn reject_missing_ids(admin: &AnyDlqAdmin, ids: &[i64]) -> Result<(), Comm
     Err(CommandError::usage(problem))
 }
 
-async fn list(admin: &AnyDlqAdmin, settings: &Settings, filter: &Filter, is_json: bool) -> Outcome {
+async fn list(admin: &mut AnyDlqAdmin, settings: &Settings, filter: &Filter, is_json: bool) -> Outcome {
     let unreadable = unreadable(admin, filter);
     for entry in &unreadable {
         match is_json {
@@ -240,6 +239,7 @@ async fn list(admin: &AnyDlqAdmin, settings: &Settings, filter: &Filter, is_json
         has_deferred |= listed.iter().any(|entry| entry.deferred().is_some());
         remaining -= u32::try_from(listed.len()).unwrap_or(remaining).min(remaining);
         if is_json {
+            parked::read_own_routes(settings, admin, &mut listed).await;
             listed.iter().for_each(|entry| say!("{}", json::line(&json::Entry::new(entry))));
         } else {
             for entry in &mut listed {
@@ -315,9 +315,12 @@ async fn show(
     if let Some(masking) = masking::Masking::announce(settings, &entry.table) {
         entry = masking.dead_letter(entry);
     }
+    if form == DlqFormat::Text {
+        parked::Explainer::default().explain(admin, &mut listed).await?;
+    }
+    parked::read_own_routes(settings, admin, std::slice::from_mut(&mut listed)).await;
     match form {
         DlqFormat::Text => {
-            parked::Explainer::default().explain(admin, &mut listed).await?;
             for line in show::lines(settings, &listed, &entry) {
                 output::report(line);
             }

@@ -91,6 +91,6 @@ async fn oldest(
         Some(admin) => admin,
         None => AnyDlqAdmin::open(settings).await?,
     };
-    let age = admin.list(&oldest_open(), -1).await?.first().map(|entry| entry.age);
+    let age = admin.list(&oldest_open(), -1).await?.first().and_then(|entry| entry.age);
     Ok((admin, age))
 }

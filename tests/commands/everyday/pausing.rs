@@ -78,6 +78,11 @@ fn paused_topic_waits_in_order_while_the_others_flow() {
         metrics_of_ready(&shop);
         if mode == Mode::Poll {
             call(&shop, "dlq drop --all --yes").assert_said(13, &["nothing was dropped"]);
+            call(&shop, "dlq list --json").assert_said(0, &[r#""state":"paused""#]);
+        }
+        for command in ["dlq list", "explain --key a"] {
+            let output = call(&shop, command).output;
+            assert!(output.contains("deferred") && !output.contains("retrying"), "{output}");
         }
         call(&shop, "resume").assert_said(0, &["nothing was changed", &topic]);
         assert_eq!(values(&shop, BILLING), [""; 0]);

@@ -50,7 +50,8 @@ fn assert_exits(rig: &Rig, inject: impl FnOnce(), patterns: &[&str]) -> Ended {
     let after_bad_row = rig.value("SELECT pg_current_wal_insert_lsn()");
     rig.insert("key", 11, 10);
     let patterns =
-        [&["[transaction_undecodable]", "walpost repair --fill", "walpost repair --adopt-slot --yes"], patterns].concat();
+        [&["[transaction_undecodable]", "walpost repair --fill", "walpost repair --adopt-slot --yes"], patterns]
+            .concat();
     relay.wait(LIMIT).unwrap().assert_said(4, &patterns);
     let restarted = rig.start().wait(LIMIT).unwrap();
     restarted.assert_said(4, &patterns);

@@ -2,11 +2,12 @@
 //!
 //! Each store runs the queries in its own way, but all stores share these filters, states and results.
 
+mod listed;
+
 use std::time::Duration;
 
-use crate::dlq::deferral::Deferred;
+pub use self::listed::{Listed, PolledRow, Stored, Wait};
 use crate::problem::Reason;
-use crate::protocol::lsn::Lsn;
 use crate::table::TableName;
 use crate::time::Timestamp;
 
@@ -29,6 +30,12 @@ macro_rules! named_enum {
                 match self {
                     $( Self::$variant => $word, )+
                 }
+            }
+
+            /// Reverses [`word`](Self::word).
+            #[must_use]
+            pub fn from_word(word: &str) -> Option<Self> {
+                Self::ALL.iter().copied().find(|variant| variant.word() == word)
             }
         }
     };
@@ -140,61 +147,6 @@ impl Mark {
 ///
 /// The PostgreSQL store writes this text to its table.
 pub const FOLLOWS: &str = "walpost (it follows what stood in front of it)";
-
-/// A dead letter's metadata, without its content.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Listed {
-    /// Its ID.
-    pub id: i64,
-    /// `waiting`, `replay`, `drop`, `sent` or `dropped`.
-    pub state: String,
-    /// `row`, `route` or `parked`.
-    pub cause: String,
-    /// The error message, unless it is only parked.
-    pub reason: Option<String>,
-    /// The number of attempts.
-    pub attempts: i32,
-    /// The outbox.
-    pub outbox: TableName,
-    /// The event ID.
-    pub event_id: Option<String>,
-    /// The text of the column that selects the topic.
-    pub route: Option<String>,
-    /// The key's text.
-    pub key: Option<String>,
-    /// The topic, if routing produced a record.
-    pub topic: Option<String>,
-    /// The timeline of its transaction.
-    pub timeline: i64,
-    /// The commit LSN of its transaction.
-    pub commit_lsn: Lsn,
-    /// The index of its insert in the transaction.
-    pub ordinal: i64,
-    /// The commit time. All times in this struct are in RFC 3339 format, in UTC.
-    pub commit_time: String,
-    /// When it was dead-lettered.
-    pub first_at: String,
-    /// When it was last tried.
-    pub last_at: String,
-    /// Who marked it last.
-    pub marked_by: Option<String>,
-    /// When it was last marked.
-    pub marked_at: Option<String>,
-    /// When it was sent or dropped.
-    pub ended_at: Option<String>,
-    /// Its size in bytes.
-    pub bytes: i64,
-    /// The time since it was dead-lettered.
-    pub age: Duration,
-}
-
-impl Listed {
-    /// Returns what it waits for, if it is deferred.
-    #[must_use]
-    pub fn deferred(&self) -> Option<Deferred> {
-        Deferred::from_stored(self.reason.as_deref()?)
-    }
-}
 
 /// A dead letter that cannot be parsed, because it is corrupt or a newer walpost version wrote it.
 #[derive(Debug, Clone, PartialEq, Eq)]

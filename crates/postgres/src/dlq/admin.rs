@@ -15,7 +15,7 @@ pub use summary::{Tally, tally};
 use tokio_postgres::Row;
 use tokio_postgres::types::{PgLsn, ToSql};
 use walpost_core::dlq::DeadLetter;
-use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection};
+use walpost_core::dlq::admin::{Affected, CauseKind, Filter, Listed, Mark, Selection, State, Stored, Wait};
 use walpost_core::position::Identity;
 use walpost_core::protocol::lsn::Lsn;
 
@@ -25,6 +25,7 @@ use super::text::{self, Charset};
 use super::{Error, row};
 use crate::admin::inspect;
 use crate::client::connection::ConnectionSettings;
+use crate::client::server_time::ServerTime;
 use crate::client::sql::Session;
 
 /// The timeout for listing or counting entries. An operator is waiting, and the server may have silently gone down.
@@ -43,7 +44,7 @@ const LISTED: &str = "
 entry.id, entry.state, entry.cause, entry.reason, entry.attempts,
 entry.outbox_schema, entry.outbox_table, entry.event_id, entry.route, entry.key, entry.topic,
 entry.timeline, entry.commit_lsn, entry.ordinal,
-{utc(commit_time)}, {utc(first_at)}, {utc(last_at)}, entry.marked_by, {utc(marked_at)}, {utc(ended_at)},
+entry.commit_time, entry.first_at, entry.last_at, entry.marked_by, entry.marked_at, entry.ended_at,
 CASE WHEN isfinite(entry.first_at) THEN extract(epoch FROM now() - entry.first_at)::float8 ELSE 0 END AS age,
 octet_length(entry.relation_message)::bigint + octet_length(entry.insert_message)
     + coalesce(octet_length(entry.payload), 0) AS bytes";
@@ -200,43 +201,46 @@ impl DlqAdmin {
 
 /// Expands the placeholders in a statement.
 fn sql(statement: &str) -> String {
-    let mut sql = statement.replace("{selected}", SELECTED).replace("{fits}", MATCHES_FILTER);
-    sql = sql.replace("{listed}", LISTED).replace("{columns}", COLUMNS).replace("{is_deferred}", IS_DEFERRED);
-    for column in ["commit_time", "first_at", "last_at", "marked_at", "ended_at"] {
-        let text = format!(
-            "coalesce(to_char(entry.{column} AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"'), \
-             entry.{column}::text) AS {column}_text"
-        );
-        sql = sql.replace(&format!("{{utc({column})}}"), &text);
-    }
-    sql
+    let sql = statement.replace("{selected}", SELECTED).replace("{fits}", MATCHES_FILTER);
+    sql.replace("{listed}", LISTED).replace("{columns}", COLUMNS).replace("{is_deferred}", IS_DEFERRED)
 }
 
 fn listed(row: &Row) -> Result<Listed, Error> {
+    let id = field(row, "id")?;
+    let state = State::from_word(field(row, "state")?).ok_or(Error::Value { id, field: "state" })?;
+    let cause = CauseKind::from_word(field(row, "cause")?).ok_or(Error::Value { id, field: "cause" })?;
+    let reason = unescaped(row, "reason")?;
     let age: f64 = field(row, "age")?;
     Ok(Listed {
-        id: field(row, "id")?,
-        state: field(row, "state")?,
-        cause: field(row, "cause")?,
-        reason: unescaped(row, "reason")?,
-        attempts: field(row, "attempts")?,
+        id,
+        state,
+        wait: Wait::of_dead_letter(cause, reason.as_deref()),
+        cause,
+        reason,
+        attempts: field::<i32>(row, "attempts")?.into(),
         outbox: outbox(row)?,
         event_id: unescaped(row, "event_id")?,
         route: unescaped(row, "route")?,
         key: unescaped(row, "key")?,
         topic: unescaped(row, "topic")?,
+        // The age is negative if the clock was set back.
+        age: Some(Duration::try_from_secs_f64(age).unwrap_or_default()),
+        stored: stored(row)?,
+    })
+}
+
+fn stored(row: &Row) -> Result<Stored, Error> {
+    Ok(Stored {
         timeline: field(row, "timeline")?,
         commit_lsn: Lsn::new(field::<PgLsn>(row, "commit_lsn")?.into()),
         ordinal: field(row, "ordinal")?,
-        commit_time: field(row, "commit_time_text")?,
-        first_at: field(row, "first_at_text")?,
-        last_at: field(row, "last_at_text")?,
+        commit_time: field::<ServerTime>(row, "commit_time")?.0,
+        first_at: field::<ServerTime>(row, "first_at")?.0,
+        last_at: field::<ServerTime>(row, "last_at")?.0,
         marked_by: unescaped(row, "marked_by")?,
-        marked_at: field(row, "marked_at_text")?,
-        ended_at: field(row, "ended_at_text")?,
+        marked_at: field::<Option<ServerTime>>(row, "marked_at")?.map(|time| time.0),
+        ended_at: field::<Option<ServerTime>>(row, "ended_at")?.map(|time| time.0),
         bytes: field(row, "bytes")?,
-        // The age is negative if the clock was set back.
-        age: Duration::try_from_secs_f64(age).unwrap_or_default(),
     })
 }
 

@@ -370,8 +370,8 @@ impl Columns<'_> {
     fn cause(&self) -> Result<Cause, Error> {
         let reason = self.string("reason")?.unwrap_or_default();
         let word: &str = field(self.row, "cause")?;
-        let kind = CauseKind::ALL.iter().find(|kind| kind.word() == word).ok_or_else(|| self.invalid("cause"))?;
-        Ok(Cause::from_stored(*kind, &reason))
+        let kind = CauseKind::from_word(word).ok_or_else(|| self.invalid("cause"))?;
+        Ok(Cause::from_stored(kind, &reason))
     }
 
     fn record(&self, identity: Identity, outbox_row: &Row) -> Result<Option<Record>, Error> {

@@ -85,9 +85,9 @@ pub async fn record(
     let schemas: Vec<&str> = entries.iter().map(|entry| entry.outbox.schema.as_str()).collect();
     let tables: Vec<&str> = entries.iter().map(|entry| entry.outbox.table.as_str()).collect();
     let hashes: Vec<Option<Vec<u8>>> = entries.iter().map(|entry| entry.event_id.as_deref().map(hash)).collect();
-    let timelines: Vec<i64> = entries.iter().map(|entry| entry.timeline).collect();
-    let positions: Vec<String> = entries.iter().map(|entry| entry.commit_lsn.to_string()).collect();
-    let ordinals: Vec<i64> = entries.iter().map(|entry| entry.ordinal).collect();
+    let timelines: Vec<i64> = entries.iter().map(|entry| entry.stored.timeline).collect();
+    let positions: Vec<String> = entries.iter().map(|entry| entry.stored.commit_lsn.to_string()).collect();
+    let ordinals: Vec<i64> = entries.iter().map(|entry| entry.stored.ordinal).collect();
     let system = system.0.to_string();
     session.commit_durably().await?;
     session

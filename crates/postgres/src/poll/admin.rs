@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use walpost_core::codes;
 use walpost_core::continuity::Period;
-use walpost_core::dlq::admin::{CauseKind, Filter, State, TimeBound};
+use walpost_core::dlq::admin::{CauseKind, Filter, PolledRow, State, TimeBound, Wait};
+use walpost_core::dlq::deferral::Deferred;
 use walpost_core::poll::BUCKETS;
+use walpost_core::problem::Problem;
+use walpost_core::router::topic::uses_schema;
 
 use super::sql::{Sql, array, opaque};
 use super::time::TimeColumn;
@@ -46,29 +50,6 @@ pub struct Summary {
 
 /// Routes come from rows, so there can be any number.
 const MAX_RETRY_REASONS: u32 = 20;
-
-/// A dead, retrying or parked row.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Blocking {
-    /// Its ID.
-    pub id: i64,
-    /// `waiting`, or `retrying` if the relay will try it again by itself.
-    pub state: String,
-    /// `row`, `route` or `parked`.
-    pub cause: String,
-    /// Its last error, unless it is parked.
-    pub reason: Option<String>,
-    /// The number of its failed attempts.
-    pub attempts: i64,
-    /// The value of the `id` header.
-    pub event_id: Option<String>,
-    /// The value that selects its topic.
-    pub route: Option<String>,
-    /// Its key.
-    pub key: Option<String>,
-    /// The time since its insert, if the table has a time column.
-    pub age: Option<Duration>,
-}
 
 impl PolledTable {
     /// Counts the unsent rows, and lists the instances.
@@ -159,31 +140,69 @@ impl PolledTable {
     }
 
     /// Lists the dead, retrying and parked rows that match a filter, in ID order. The filter's topic is ignored.
-    pub async fn blocking(&self, session: &Session, filter: &Filter) -> Result<Vec<Blocking>, Error> {
-        session.text_rows(&self.select_blocking(filter)).await?.iter().map(blocking_row).collect()
+    pub async fn blocking(&self, session: &Session, filter: &Filter) -> Result<Vec<PolledRow>, Error> {
+        session.text_rows(&self.select_blocking(filter)).await?.iter().map(|row| self.blocking_row(row)).collect()
     }
 
     /// Like [`blocking`](Self::blocking), as a [long read](long_reads) that yields to a migration.
-    pub async fn blocking_as_long_read(&self, session: &Session, filter: &Filter) -> Result<Vec<Blocking>, Error> {
+    pub async fn blocking_as_long_read(&self, session: &Session, filter: &Filter) -> Result<Vec<PolledRow>, Error> {
         let statements = format!("{}; {}", long_reads::mark_transaction(), self.select_blocking(filter));
         // The first row is the result of the mark.
-        session.text_rows(&statements).await?.iter().skip(1).map(blocking_row).collect()
+        session.text_rows(&statements).await?.iter().skip(1).map(|row| self.blocking_row(row)).collect()
     }
 
     fn select_blocking(&self, filter: &Filter) -> String {
         let Sql { is_parked, is_timed, columns: Columns { id, attempt_count, last_error, .. }, .. } = &self.sql;
+        let is_paused = self.sql.is_paused();
         let [event_id, route, key] = self.sql.texts.each_ref().map(|text| format!("left({text}, 100)"));
         let age = self.time.as_ref().map(TimeColumn::instant).map_or("NULL".to_owned(), |time| {
             format!("CASE WHEN isfinite({time}) THEN extract(epoch FROM now() - {time}) END")
         });
         format!(
-            "SELECT {id} AS walpost_id, CASE WHEN {is_timed} THEN 'retrying' ELSE 'waiting' END AS walpost_state, \
+            "SELECT {id} AS walpost_id, ({is_timed}) IS TRUE AS walpost_is_timed, {is_paused} AS walpost_is_paused, \
                  {} AS walpost_cause, CASE WHEN NOT ({is_parked}) IS TRUE THEN {last_error} END AS walpost_reason, \
                  coalesce({attempt_count}, 0) AS walpost_attempts, {event_id} AS walpost_event_id, \
                  {route} AS walpost_route, {key} AS walpost_key, {age} AS walpost_age {}",
             self.cause(),
             self.selected(filter)
         )
+    }
+
+    fn blocking_row(&self, row: &TextRow) -> Result<PolledRow, Error> {
+        let text = |column| row.named(column).map(|text| text.map(str::to_owned));
+        let is_true = |column| row.named(column).map(|text| text == Some("t"));
+        let cause = row.named("walpost_cause")?.and_then(CauseKind::from_word).unwrap_or(CauseKind::Row);
+        let reason = text("walpost_reason")?;
+        let route = text("walpost_route")?;
+        let router = &self.outbox.router;
+        let topic =
+            if uses_schema(router.mapping()) { None } else { router.topic_of(route.as_deref().map(str::as_bytes)) };
+        let wait = if cause == CauseKind::Parked {
+            Wait::Parked
+        } else if is_true("walpost_is_paused")? {
+            let pause = Problem::from_stored(codes::PAUSED, reason.as_deref().unwrap_or_default());
+            let name = topic.as_deref().or(route.as_deref()).unwrap_or_default();
+            Wait::Paused(Deferred::for_topic(name, None, pause))
+        } else if is_true("walpost_is_timed")? {
+            Wait::Retrying
+        } else {
+            Wait::Failed
+        };
+        Ok(PolledRow {
+            id: row.parse("walpost_id")?,
+            state: State::Waiting,
+            wait,
+            cause,
+            reason,
+            attempts: row.parse("walpost_attempts")?,
+            outbox: self.outbox.table.clone(),
+            event_id: text("walpost_event_id")?,
+            route,
+            key: text("walpost_key")?,
+            topic: topic.map(|topic| topic.to_string()),
+            age: seconds(row, "walpost_age"),
+            stored: (),
+        })
     }
 
     /// Counts the rows that match a filter: those that have failed, and those that are parked.
@@ -400,21 +419,6 @@ impl PolledTable {
 async fn changed(sql: &Sql, session: &Session, statement: &str) -> Result<u64, Error> {
     let count = format!("WITH changed AS ({statement} RETURNING 1) SELECT count(*) FROM changed");
     sql.change_rows(session, &count).await?.first().map_or(Ok(0), |row| row.number(0))
-}
-
-fn blocking_row(row: &TextRow) -> Result<Blocking, Error> {
-    let text = |column| row.named(column).map(|text| text.map(str::to_owned));
-    Ok(Blocking {
-        id: row.parse("walpost_id")?,
-        state: text("walpost_state")?.unwrap_or_default(),
-        cause: text("walpost_cause")?.unwrap_or_default(),
-        reason: text("walpost_reason")?,
-        attempts: row.parse("walpost_attempts")?,
-        event_id: text("walpost_event_id")?,
-        route: text("walpost_route")?,
-        key: text("walpost_key")?,
-        age: seconds(row, "walpost_age"),
-    })
 }
 
 fn seconds(row: &TextRow, column: &'static str) -> Option<Duration> {

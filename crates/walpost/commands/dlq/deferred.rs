@@ -8,7 +8,6 @@ use walpost_core::rows::Reason;
 use super::PAGE;
 use crate::backends::dlq::Error;
 use crate::backends::dlq_admin::AnyDlqAdmin;
-use crate::operations::rows::dead_letters::reason_of;
 
 /// Returns a warning if the filter selects a deferred event.
 pub(super) async fn drop_warning(admin: &AnyDlqAdmin, filter: &Filter) -> Result<Option<Problem>, Error> {
@@ -18,7 +17,7 @@ pub(super) async fn drop_warning(admin: &AnyDlqAdmin, filter: &Filter) -> Result
         search.reason = Some(codes::ROW_DEFERRED.to_string());
         search.limit = Some(PAGE);
     }
-    let is_deferred = |entry: &Listed| reason_of(entry) == Reason::Deferred;
+    let is_deferred = |entry: &Listed| entry.row_reason() == Reason::Deferred;
     if !admin.list(&search, -1).await?.iter().any(is_deferred) {
         return Ok(None);
     }

@@ -12,13 +12,11 @@ use std::time::{Duration, Instant};
 
 use walpost_core::codes;
 use walpost_core::dlq::DeadLetter;
-use walpost_core::dlq::admin::{CauseKind, Filter, Listed, Mark, Selection, State};
+use walpost_core::dlq::admin::{Filter, Listed, Mark, Selection, State};
 use walpost_core::dlq::deferral::Deferred;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::pgoutput::Message;
-use walpost_core::router::adoption::Adoption;
-use walpost_core::router::outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::timelines::VisibleState;
 use walpost_postgres::client::sql;
@@ -27,7 +25,7 @@ use walpost_postgres::own_records::erased;
 use walpost_postgres::set_up::{self, Batch, Caller, Facts, Need, Wanted};
 
 use super::too_late::{self, POLL_INTERVAL, RelayWatch};
-use super::{audit, poll, print_warnings, printable, printable_problem};
+use super::{audit, parked, poll, print_warnings, printable, printable_problem};
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::commands::counted;
@@ -81,12 +79,12 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     print_warnings(&admin);
     let has_all_keys = reject_unknown_keys(&admin, options).await;
     let mut entries = admin.all(&options.filter()).await?;
-    read_own_routes(settings, &mut admin, &mut entries).await;
+    parked::read_own_routes(settings, &mut admin, &mut entries).await;
     options.warn_about_route(entries.iter().map(|entry| entry.route.as_deref()));
     entries.retain(|entry| options.has_route(entry.route.as_deref()));
     let mut matches = Matches::default();
     for entry in &entries {
-        matches.add(entry.outbox.clone(), entry.route.clone(), entry.ended_at.is_none());
+        matches.add(entry.outbox.clone(), entry.route.clone(), entry.stored.ended_at.is_none());
     }
     if matches.0.is_empty() {
         reject_unknown_outbox(settings, options)?;
@@ -113,8 +111,8 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     record(settings, &mut admin, &later).await?;
     let erased = admin.erase_ended(&filter).await?.unsigned_abs();
     let was_open: BTreeSet<i64> =
-        entries.iter().filter(|entry| entry.ended_at.is_none()).map(|entry| entry.id).collect();
-    let is_late = |entry: &&Listed| entry.state == State::Sent.word() && was_open.contains(&entry.id);
+        entries.iter().filter(|entry| entry.stored.ended_at.is_none()).map(|entry| entry.id).collect();
+    let is_late = |entry: &&Listed| entry.state == State::Sent && was_open.contains(&entry.id);
     let sent: BTreeSet<i64> = later.iter().filter(is_late).map(|entry| entry.id).collect();
     history.end(erased, open == 0 && sent.is_empty() && !admin.is_incomplete()).await;
     report!("erased {}", counted(erased, "dead letter"));
@@ -148,20 +146,6 @@ async fn why_open(
         return Ok(("it may be too late, because the relay may be retrying a replay", "restart it to end its retries"));
     }
     Ok(("they will not be sent, but are parked behind a dead letter of another route", "replay or drop that one"))
-}
-
-/// Gives each parked entry the route of its row, because it is listed with that of the dead letter that it follows.
-async fn read_own_routes(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &mut [Listed]) {
-    for entry in entries.iter_mut().filter(|entry| entry.cause == CauseKind::Parked.word()) {
-        let Some(outbox) = outbox::of_table(settings.all_outboxes(), &entry.outbox) else { continue };
-        // A damaged entry keeps its stored route, and can still be erased.
-        let Some((_, mut dead_letter)) = admin.show(entry.id).await.unwrap_or_default() else { continue };
-        Adoption::new(outbox).adopt(&mut dead_letter);
-        // A reference may lack the route, and so does an entry whose row was removed when it was sent.
-        if let Some(route) = dead_letter.parking_key.and_then(|key| key.route) {
-            entry.route = Some(String::from_utf8_lossy(&route).into_owned());
-        }
-    }
 }
 
 /// Records that the events of these dead letters must never be published. Creates the table if it is missing.

@@ -6,6 +6,7 @@ use serde::Serialize;
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Listed, Unreadable};
 use walpost_core::record::Record;
+use walpost_core::time::Timestamp;
 
 use super::show;
 use crate::output::is_terminal_control;
@@ -26,19 +27,19 @@ pub(in crate::commands) fn line(value: &impl Serialize) -> String {
     line
 }
 
-/// A dead letter without its content: one line of `dlq list --json`. Times are RFC 3339, in UTC.
+/// An event without its content: one line of `dlq list --json` in poll mode.
 #[derive(Serialize)]
-pub(super) struct Entry<'a> {
+pub(super) struct Event<'a> {
     /// The ID that the `dlq` commands take.
     id: i64,
-    /// `waiting`, `replay`, `drop`, `sent` or `dropped`.
+    /// `waiting`, `replay`, `drop`, `sent` or `dropped`. A polled row is `waiting`, `retrying` or `paused`.
     state: &'a str,
     /// `row`, `route` or `parked`.
     cause: &'a str,
     /// The error message. Null if the entry only waits for an earlier one with the same key.
     reason: Option<&'a str>,
     /// The number of delivery attempts.
-    attempts: i32,
+    attempts: i64,
     /// The outbox table, as `schema.table`.
     outbox: String,
     /// The event's ID, if known.
@@ -47,6 +48,38 @@ pub(super) struct Entry<'a> {
     route: Option<&'a str>,
     /// The event's key as text, if it has one.
     key: Option<&'a str>,
+}
+
+impl<'a> Event<'a> {
+    pub(super) fn new<S>(listed: &'a Listed<S>) -> Self {
+        Self {
+            id: listed.id,
+            state: listed.state_word(),
+            cause: listed.cause.word(),
+            reason: listed.reason.as_deref(),
+            attempts: listed.attempts,
+            outbox: listed.outbox.to_string(),
+            event_id: listed.event_id.as_deref(),
+            route: listed.route.as_deref(),
+            key: listed.key.as_deref(),
+        }
+    }
+}
+
+/// A polled row with its content: the output of `dlq show --json` in poll mode.
+#[derive(Serialize)]
+pub(super) struct FullRow<'a> {
+    #[serde(flatten)]
+    pub(super) event: Event<'a>,
+    /// Each column's name and value.
+    pub(super) row: &'a [(String, Option<String>)],
+}
+
+/// A dead letter without its content: one line of `dlq list --json` in WAL mode. Times are RFC 3339, in UTC.
+#[derive(Serialize)]
+pub(super) struct Entry<'a> {
+    #[serde(flatten)]
+    event: Event<'a>,
     /// The destination topic, if routing got that far.
     topic: Option<&'a str>,
     /// The timeline of the row's transaction.
@@ -56,44 +89,37 @@ pub(super) struct Entry<'a> {
     /// The number of the insert within its transaction.
     ordinal: i64,
     /// When the transaction committed.
-    commit_time: &'a str,
+    commit_time: String,
     /// When the row was moved to the DLQ.
-    first_at: &'a str,
+    first_at: String,
     /// When delivery was last attempted.
-    last_at: &'a str,
+    last_at: String,
     /// Who last marked the entry.
     marked_by: Option<&'a str>,
     /// When an operator last marked the entry.
-    marked_at: Option<&'a str>,
+    marked_at: Option<String>,
     /// When the entry was sent or dropped.
-    ended_at: Option<&'a str>,
+    ended_at: Option<String>,
     /// The size of the stored content.
     bytes: i64,
 }
 
 impl<'a> Entry<'a> {
     pub(super) fn new(listed: &'a Listed) -> Self {
+        let stored = &listed.stored;
         Self {
-            id: listed.id,
-            state: &listed.state,
-            cause: &listed.cause,
-            reason: listed.reason.as_deref(),
-            attempts: listed.attempts,
-            outbox: listed.outbox.to_string(),
-            event_id: listed.event_id.as_deref(),
-            route: listed.route.as_deref(),
-            key: listed.key.as_deref(),
+            event: Event::new(listed),
             topic: listed.topic.as_deref(),
-            timeline: listed.timeline,
-            commit_lsn: listed.commit_lsn.to_string(),
-            ordinal: listed.ordinal,
-            commit_time: &listed.commit_time,
-            first_at: &listed.first_at,
-            last_at: &listed.last_at,
-            marked_by: listed.marked_by.as_deref(),
-            marked_at: listed.marked_at.as_deref(),
-            ended_at: listed.ended_at.as_deref(),
-            bytes: listed.bytes,
+            timeline: stored.timeline,
+            commit_lsn: stored.commit_lsn.to_string(),
+            ordinal: stored.ordinal,
+            commit_time: stored.commit_time.to_rfc3339(),
+            first_at: stored.first_at.to_rfc3339(),
+            last_at: stored.last_at.to_rfc3339(),
+            marked_by: stored.marked_by.as_deref(),
+            marked_at: stored.marked_at.map(Timestamp::to_rfc3339),
+            ended_at: stored.ended_at.map(Timestamp::to_rfc3339),
+            bytes: stored.bytes,
         }
     }
 }

@@ -6,21 +6,18 @@ use crate::operations::{pausing, relays};
 use std::io::IsTerminal as _;
 use std::time::Instant;
 
-use serde::Serialize;
 use walpost_core::codes;
-use walpost_core::dlq::admin::{Filter, Mark};
+use walpost_core::dlq::admin::{Filter, Mark, PolledRow, Wait};
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
-use walpost_core::rows::Reason;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::dropped::DroppedRow;
-use walpost_postgres::poll::{Blocking, PolledTable};
+use walpost_postgres::poll::PolledTable;
 use walpost_postgres::retention::other_relays;
 
 use super::masking::Masking;
-use super::reason::ShownReason;
-use super::table::{EntryTable, Line};
+use super::table::EntryTable;
 use super::too_late::{MAX_WAIT, POLL_INTERVAL};
 use super::{Dlq, DlqFormat, Marking, audit, json, printable, show, summarize};
 use crate::backends::dlq::drop_owner;
@@ -29,7 +26,6 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::history::{self, Audit};
-use crate::operations::rows::dead_letters::reason_of_polled;
 use crate::operations::setting_up::polled::{Polled, keeps_order, require_wal};
 use crate::output;
 
@@ -132,23 +128,6 @@ async fn delete(
     Ok(table.drop_and_record(sql, filter, &recorder).await?)
 }
 
-/// One line of `dlq list --json`. The fields mean the same as in WAL mode.
-#[derive(Serialize)]
-struct Entry<'a> {
-    id: i64,
-    state: &'a str,
-    cause: &'a str,
-    reason: Option<&'a str>,
-    attempts: i64,
-    outbox: String,
-    event_id: Option<&'a str>,
-    route: Option<&'a str>,
-    key: Option<&'a str>,
-    /// With `dlq show`, each column's name and value.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    row: Option<&'a [(String, Option<String>)]>,
-}
-
 struct Admin<'a> {
     settings: &'a Settings,
     sql: sql::Session,
@@ -205,7 +184,7 @@ impl Admin<'_> {
     async fn list(&self, filter: &Filter, is_json: bool) -> Result<(), SetupError> {
         let rows = self.table.blocking(&self.sql, filter).await?;
         if is_json {
-            rows.iter().for_each(|row| say!("{}", json::line(&self.entry(row))));
+            rows.iter().for_each(|row| say!("{}", json::line(&json::Event::new(row))));
             return Ok(());
         }
         self.print(&rows);
@@ -236,14 +215,16 @@ impl Admin<'_> {
         }
         match form {
             DlqFormat::Json => {
-                found.iter().for_each(|row| say!("{}", json::line(&Entry { row: Some(&columns), ..self.entry(row) })));
+                for row in &found {
+                    say!("{}", json::line(&json::FullRow { event: json::Event::new(row), row: &columns }));
+                }
             }
             DlqFormat::Text => {
                 self.print(&found);
                 for (name, value) in &columns {
                     say!("{}: {}", printable(name), show::value(value.as_deref().map(str::as_bytes)));
                 }
-                if found.iter().any(|row| reason_of_polled(row) == Reason::Failed) {
+                if found.iter().any(|row| row.wait == Wait::Failed) {
                     let hint = Hint::new("hint: fix the cause, or correct the row with UPDATE, and then run: ");
                     output::report(hint.walpost(format!("dlq replay --id {id} --yes")));
                 }
@@ -325,7 +306,7 @@ impl Admin<'_> {
     }
 
     /// Returns the rows with these IDs. Fails unless all are dead, retrying or parked, so that a typo changes nothing.
-    async fn find(&self, ids: &[i64]) -> Result<Vec<Blocking>, SetupError> {
+    async fn find(&self, ids: &[i64]) -> Result<Vec<PolledRow>, SetupError> {
         let found = self.table.blocking(&self.sql, &Filter { ids: ids.to_vec(), ..Filter::default() }).await?;
         let Some(id) = ids.iter().find(|id| found.iter().all(|row| row.id != **id)) else { return Ok(found) };
         let what = format!("no failed, retrying or parked row has the ID {id}");
@@ -334,41 +315,9 @@ impl Admin<'_> {
         Err(CommandError::usage(problem).into())
     }
 
-    fn print(&self, rows: &[Blocking]) {
-        let outbox = &self.table.outbox().table;
-        let lines = rows.iter().map(|row| Line {
-            id: row.id,
-            state: reason_of_polled(row).name(),
-            cause: &row.cause,
-            age: row.age,
-            attempts: row.attempts,
-            outbox,
-            key: row.key.as_deref(),
-            reason: self.shown_reason(row),
-        });
+    fn print(&self, rows: &[PolledRow]) {
         if !rows.is_empty() {
-            EntryTable::new().lines_of(lines).iter().for_each(|line| say!("{line}"));
-        }
-    }
-
-    fn shown_reason(&self, row: &Blocking) -> ShownReason {
-        let Some(stored) = &row.reason else { return ShownReason::of_cause(&row.cause) };
-        let topic = self.table.outbox().router.topic_of(row.route.as_deref().map(str::as_bytes));
-        ShownReason::of_stored(self.settings, row.id, topic.as_deref(), stored)
-    }
-
-    fn entry<'a>(&self, row: &'a Blocking) -> Entry<'a> {
-        Entry {
-            id: row.id,
-            state: &row.state,
-            cause: &row.cause,
-            reason: row.reason.as_deref(),
-            attempts: row.attempts,
-            outbox: self.table.outbox().table.to_string(),
-            event_id: row.event_id.as_deref(),
-            route: row.route.as_deref(),
-            key: row.key.as_deref(),
-            row: None,
+            EntryTable::new().lines(self.settings, rows).iter().for_each(|line| say!("{line}"));
         }
     }
 }

@@ -3,8 +3,7 @@
 //! A store keeps only text, in which a command has no `-c`. Pasted as it is, that command could act on another relay.
 
 use walpost_core::codes::{self, Code};
-use walpost_core::dlq::admin::Listed;
-use walpost_core::dlq::deferral::Deferred;
+use walpost_core::dlq::admin::{Listed, Wait};
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 
@@ -21,29 +20,26 @@ pub(super) struct ShownReason {
 }
 
 impl ShownReason {
-    pub(super) fn of_dead_letter(settings: &Settings, entry: &Listed) -> Self {
-        match &entry.reason {
-            Some(stored) => Self::of_stored(settings, entry.id, entry.topic.as_deref(), stored),
-            None => Self::of_cause(&entry.cause),
-        }
-    }
-
-    pub(super) fn of_stored(settings: &Settings, id: i64, topic: Option<&str>, stored: &str) -> Self {
+    pub(super) fn of<S>(settings: &Settings, entry: &Listed<S>) -> Self {
+        let Some(stored) = &entry.reason else {
+            // In poll mode, a previous relay may have marked the row as failed.
+            let is_parked = entry.wait == Wait::Parked;
+            return Self::plain(if is_parked {
+                "behind an earlier entry with this key"
+            } else {
+                "no error was recorded"
+            });
+        };
         let mut problem = Problem::from_stored(codes::ROW_UNPUBLISHABLE, stored);
         let has_code = Code::of_stored(stored).is_some();
         let statement = if has_code { problem.clone().without_hint().to_string() } else { problem.what.clone() };
-        if let Some(deferred) = Deferred::from_stored(stored) {
+        if let Wait::Deferred(deferred) = &entry.wait {
             problem = deferred.problem();
-        } else if let Some(topic) = topic {
+        } else if let Some(topic) = &entry.topic {
             problem = problem.of_topic(topic);
         }
-        let hint = with_config_file(closed_route::with_command(settings, problem), id);
+        let hint = with_config_file(closed_route::with_command(settings, problem), entry.id);
         Self { statement: printable(&statement), hint: printable_line(&hint) }
-    }
-
-    /// Explains an entry without a reason. In poll mode, a previous relay may have marked the row as failed.
-    pub(super) fn of_cause(cause: &str) -> Self {
-        Self::plain(if cause == "parked" { "behind an earlier entry with this key" } else { "no error was recorded" })
     }
 
     pub(super) fn plain(statement: &str) -> Self {

@@ -1,7 +1,7 @@
 //! Formats one dead letter as text for `walpost dlq show`.
 
 use walpost_core::dlq::DeadLetter;
-use walpost_core::dlq::admin::{Listed, State};
+use walpost_core::dlq::admin::{CauseKind, Listed, State};
 use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::pgoutput::{Cell, Message};
 use walpost_core::record::Record;
@@ -10,7 +10,6 @@ use walpost_core::router::own_headers::TYPE_HEADER;
 use super::reason::ShownReason;
 use super::table::{age, printable};
 use crate::config::Settings;
-use crate::operations::rows::dead_letters::name_of;
 
 /// The maximum number of payload bytes to print.
 const PAYLOAD_BYTES: usize = 2 << 10;
@@ -43,54 +42,55 @@ pub(super) fn lines(settings: &Settings, listed: &Listed, entry: &DeadLetter) ->
 
 /// Returns whether the row could not be routed, and a replay would use the stored copy without `--changed`.
 pub(super) fn may_need_correction(listed: &Listed, entry: &DeadLetter) -> bool {
-    let is_unroutable = entry.record.is_none() && listed.state == "waiting" && listed.cause == "row";
+    let is_unroutable = entry.record.is_none() && listed.state == State::Waiting && listed.cause == CauseKind::Row;
     is_unroutable && entry.row.reference.is_none()
 }
 
 /// Returns whether this is a deferred row, or one behind it, whose content was removed when it was sent.
 pub(super) fn is_cleared(listed: &Listed, entry: &DeadLetter) -> bool {
-    listed.state == State::Sent.word() && entry.row.insert.is_empty()
+    listed.state == State::Sent && entry.row.insert.is_empty()
 }
 
 fn metadata_lines(settings: &Settings, listed: &Listed) -> Vec<Hint> {
     let text =
         |text: &Option<String>| text.as_deref().map_or_else(|| "none".to_owned(), |text| value(Some(text.as_bytes())));
-    let reason = ShownReason::of_dead_letter(settings, listed).to_line();
+    let reason = ShownReason::of(settings, listed).to_line();
+    let stored = &listed.stored;
     let mut lines = vec![
         Hint::new(format!("dlq entry:  {}", listed.id)),
-        Hint::new(format!("state:      {}", name_of(listed))),
-        Hint::new(format!("cause:      {}: ", super::table::shown_cause(&listed.cause))).append(reason),
+        Hint::new(format!("state:      {}", listed.name())),
+        Hint::new(format!("cause:      {}: ", super::table::shown_cause(listed.cause))).append(reason),
     ];
     let details = [
         format!(
             "added:      {} ({} ago), tried {}, last attempt {}",
-            listed.first_at,
-            age(listed.age),
+            stored.first_at.to_rfc3339(),
+            age(listed.age.unwrap_or_default()),
             times(listed.attempts),
-            listed.last_at
+            stored.last_at.to_rfc3339()
         ),
         format!("outbox:     {}", printable(&listed.outbox.to_string())),
         format!("event id:   {}", text(&listed.event_id)),
         format!("route:      {}", text(&listed.route)),
         format!("key:        {}", text(&listed.key)),
-        format!("committed:  {}", listed.commit_time),
+        format!("committed:  {}", stored.commit_time.to_rfc3339()),
         format!(
             "position:   insert {} of the transaction that commits at {} on timeline {}",
-            listed.ordinal, listed.commit_lsn, listed.timeline
+            stored.ordinal, stored.commit_lsn, stored.timeline
         ),
     ];
     lines.extend(details.map(Hint::new));
-    if let Some(by) = &listed.marked_by {
-        let at = listed.marked_at.as_ref().map(|at| format!("{at} ")).unwrap_or_default();
+    if let Some(by) = &stored.marked_by {
+        let at = stored.marked_at.map(|at| format!("{} ", at.to_rfc3339())).unwrap_or_default();
         lines.push(format!("marked:     {at}by {}", printable(by)).into());
     }
-    if let Some(at) = &listed.ended_at {
-        lines.push(format!("ended:      {at}").into());
+    if let Some(at) = stored.ended_at {
+        lines.push(format!("ended:      {}", at.to_rfc3339()).into());
     }
     lines
 }
 
-fn times(count: i32) -> String {
+fn times(count: i64) -> String {
     if count == 1 { "once".to_owned() } else { format!("{count} times") }
 }
 

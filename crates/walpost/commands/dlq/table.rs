@@ -7,12 +7,9 @@ use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, CauseKind, Listed};
 use walpost_core::problem::hint::{Hint, Part};
 use walpost_core::problem::{Problem, Reason};
-use walpost_core::rows::Name;
-use walpost_core::table::TableName;
 
 use super::reason::ShownReason;
 use crate::config::Settings;
-use crate::operations::rows::dead_letters::name_of;
 use crate::output::{is_terminal_control, laid_out_after};
 
 /// The maximum width of a line in a preview.
@@ -26,18 +23,6 @@ const KEY_END_WIDTH: usize = 7;
 
 const GAP: &str = "  ";
 const INDENT: &str = "    ";
-
-/// The values in one row of the table.
-pub(super) struct Line<'a> {
-    pub(super) id: i64,
-    pub(super) state: Name,
-    pub(super) cause: &'a str,
-    pub(super) age: Option<Duration>,
-    pub(super) attempts: i64,
-    pub(super) outbox: &'a TableName,
-    pub(super) key: Option<&'a str>,
-    pub(super) reason: ShownReason,
-}
 
 /// A table of dead letters that is printed page by page. Columns may widen between pages, but never shrink.
 #[derive(Debug)]
@@ -57,27 +42,16 @@ impl EntryTable {
     }
 
     /// Returns the lines of the next page. The first page starts with the headings.
-    pub(super) fn lines(&mut self, settings: &Settings, entries: &[Listed]) -> Vec<String> {
-        self.lines_of(entries.iter().map(|entry| Line {
-            id: entry.id,
-            state: name_of(entry),
-            cause: &entry.cause,
-            age: Some(entry.age),
-            attempts: entry.attempts.into(),
-            outbox: &entry.outbox,
-            key: entry.key.as_deref(),
-            reason: ShownReason::of_dead_letter(settings, entry),
-        }))
-    }
-
-    /// Like [`lines`](Self::lines), for entries of either mode.
-    pub(super) fn lines_of<'a>(&mut self, entries: impl Iterator<Item = Line<'a>>) -> Vec<String> {
+    pub(super) fn lines<S>(&mut self, settings: &Settings, entries: &[Listed<S>]) -> Vec<String> {
         let headings = ["ID", "STATE", "CAUSE", "AGE", "ATTEMPTS", "OUTBOX", "KEY", "REASON"];
         let mut rows = Vec::new();
         if self.widths.is_empty() {
             rows.push((headings.map(str::to_owned).to_vec(), ShownReason::plain("REASON")));
         }
-        rows.extend(entries.map(|entry| (row(&entry), entry.reason)));
+        for entry in entries {
+            let reason = ShownReason::of(settings, entry);
+            rows.push((row(entry, &reason), reason));
+        }
         self.layout(rows)
     }
 
@@ -109,20 +83,20 @@ impl EntryTable {
 }
 
 /// Returns what people read for a stored cause. The stored `route` means a closed topic, not the row's route.
-pub(crate) fn shown_cause(stored: &str) -> &str {
-    if stored == CauseKind::Route.word() { "topic" } else { stored }
+pub(crate) fn shown_cause(cause: CauseKind) -> &'static str {
+    if cause == CauseKind::Route { "topic" } else { cause.word() }
 }
 
-fn row(entry: &Line<'_>) -> Vec<String> {
+fn row<S>(entry: &Listed<S>, reason: &ShownReason) -> Vec<String> {
     vec![
         entry.id.to_string(),
-        entry.state.to_string(),
+        entry.name().to_string(),
         shown_cause(entry.cause).to_owned(),
         entry.age.map_or("-".to_owned(), age),
         entry.attempts.to_string(),
         cut(&printable(&entry.outbox.to_string()), NAME_WIDTH),
-        shortened(&printable(entry.key.unwrap_or("-"))),
-        entry.reason.to_line().to_string(),
+        shortened(&printable(entry.key.as_deref().unwrap_or("-"))),
+        reason.to_line().to_string(),
     ]
 }
 

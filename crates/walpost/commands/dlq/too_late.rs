@@ -23,7 +23,6 @@ use crate::backends::dlq::Error;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::rows::dead_letters::reason_of;
 use crate::progress;
 
 /// How long a drop waits for the relay's next answer, and how often it checks.
@@ -68,10 +67,11 @@ impl<'a> RelayWatch<'a> {
         let mut queues = BTreeMap::new();
         let mut ids = Ids::new();
         let examine = |entry: Listed| {
-            let reason = reason_of(&entry);
+            let reason = entry.row_reason();
             // An unmarked parked entry has a time of marking only if an operator has stopped its automatic replay.
-            let needs_operator = entry.state == State::Waiting.word()
-                && (reason == Reason::Failed || (reason == Reason::BehindFailedRow && entry.marked_at.is_some()));
+            let needs_operator = entry.state == State::Waiting
+                && (reason == Reason::Failed
+                    || (reason == Reason::BehindFailedRow && entry.stored.marked_at.is_some()));
             let mut is_blocked = needs_operator;
             if is_parking && entry.key.is_some() {
                 let new = if reason == Reason::Deferred { Queue::Deferred } else { Queue::Moving };
@@ -189,7 +189,7 @@ impl<'a> PendingUnmark<'a> {
         let relay = RelayWatch::open(settings).await;
         let selected = select(admin, filter).await?;
         let mut reached = relay.within_reach(admin, filter).await?;
-        reached.retain(|id| selected.get(id).is_some_and(|state| state != State::Waiting.word()));
+        reached.retain(|id| selected.get(id).is_some_and(|state| *state != State::Waiting));
         let was_running = relay.may_be_running().await;
         if was_running && !reached.is_empty() {
             // An empty list would match every dead letter.
@@ -232,7 +232,7 @@ pub(super) fn already_sent(ids: &Ids) -> CommandError {
 }
 
 /// Returns the state of each entry that a filter selects.
-async fn select(admin: &AnyDlqAdmin, filter: &Filter) -> Result<BTreeMap<i64, String>, Error> {
+async fn select(admin: &AnyDlqAdmin, filter: &Filter) -> Result<BTreeMap<i64, State>, Error> {
     let limit = filter.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let mut states = BTreeMap::new();
     let keep = |entry: Listed| {

@@ -8,7 +8,7 @@ use walpost_core::dlq::deferral::Deferred;
 use walpost_core::rows::{self, Name, Reason};
 use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
-use walpost_postgres::poll::{Blocking, PolledTable};
+use walpost_postgres::poll::PolledTable;
 
 use super::answer::Answer;
 use super::{Row, Sought};
@@ -17,7 +17,7 @@ use crate::compare::label;
 use crate::config::Settings;
 use crate::hint::command;
 use crate::operations::error::SetupError;
-use crate::operations::rows::dead_letters::{Heads, name_of, reason_of, reason_of_polled};
+use crate::operations::rows::dead_letters::Heads;
 use crate::operations::setting_up::polled::Polled;
 
 pub(super) struct Queue<'a> {
@@ -46,6 +46,7 @@ pub(super) struct Entry {
     topic: Option<String>,
     /// Its last error, which may quote the payload.
     error: Option<String>,
+    deferred: Option<Deferred>,
     /// What an operator has requested, until the relay has done it.
     mark: Option<State>,
 }
@@ -89,10 +90,12 @@ impl<'a> Queue<'a> {
         answer.topic = entry.topic.clone().or(answer.topic.take());
         if entry.reason == Reason::Deferred
             && entry.mark != Some(State::Drop)
-            && let Some(deferred) = entry.error.as_deref().and_then(Deferred::from_stored)
-            && let Some(cause) = short_cause(&deferred)
+            && let Some(deferred) = &entry.deferred
+            && let Some(cause) = short_cause(deferred)
         {
-            answer.reason = format!("{}, waiting for {} ({cause})", answer.reason, deferred.route());
+            // A polled row stays in its table.
+            let state = if matches!(self.store, Store::Polled(..)) { &entry.name.to_string() } else { &answer.reason };
+            answer.reason = format!("{state}, waiting for {} ({cause})", deferred.route());
             answer.next = Some(command("status"));
             return Ok(());
         }
@@ -139,11 +142,15 @@ impl<'a> Queue<'a> {
             Store::None => {}
             Store::Dlq(admin) => {
                 let mut heads = Heads::default();
-                admin.visit(filter, |listed| visit(Entry::of_dead_letter(listed, &mut heads))).await?;
+                let explain = |mut listed: Listed| {
+                    heads.pass_on_reason(&mut listed);
+                    visit(Entry::of(listed));
+                };
+                admin.visit(filter, explain).await?;
             }
             Store::Polled(sql, table) => {
                 for row in table.blocking_as_long_read(sql, filter).await? {
-                    visit(Entry::of_polled_row(&table.outbox().table, row));
+                    visit(Entry::of(row));
                 }
             }
         }
@@ -161,29 +168,19 @@ fn short_cause(deferred: &Deferred) -> Option<String> {
 }
 
 impl Entry {
-    fn of_dead_letter(mut listed: Listed, heads: &mut Heads) -> Self {
-        heads.pass_on_reason(&mut listed);
-        let reason = reason_of(&listed);
-        let name = name_of(&listed);
-        let mark = [State::Replay, State::Drop].into_iter().find(|mark| listed.state == mark.word());
-        let Listed { id, outbox, event_id, key, route, topic, reason: error, .. } = listed;
-        Self { id, outbox, event_id: event_id.unwrap_or_default(), reason, name, key, route, topic, error, mark }
-    }
-
-    fn of_polled_row(outbox: &TableName, row: Blocking) -> Self {
-        let reason = reason_of_polled(&row);
-        let Blocking { id, event_id, key, route, reason: error, .. } = row;
+    fn of<S>(listed: Listed<S>) -> Self {
         Self {
-            id,
-            outbox: outbox.clone(),
-            event_id: event_id.unwrap_or_default(),
-            reason,
-            name: reason.name(),
-            key,
-            route,
-            topic: None,
-            error,
-            mark: None,
+            reason: listed.row_reason(),
+            name: listed.name(),
+            deferred: listed.deferred().cloned(),
+            mark: Some(listed.state).filter(|state| matches!(state, State::Replay | State::Drop)),
+            id: listed.id,
+            outbox: listed.outbox,
+            event_id: listed.event_id.unwrap_or_default(),
+            key: listed.key,
+            route: listed.route,
+            topic: listed.topic,
+            error: listed.reason,
         }
     }
 }

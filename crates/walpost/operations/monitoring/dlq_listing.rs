@@ -6,13 +6,11 @@ use walpost_core::codes;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
 use walpost_core::problem::Problem;
 use walpost_core::rows::Reason;
-use walpost_postgres::poll::Blocking;
 
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::operations::error::SetupError;
-use crate::operations::rows::dead_letters::{name_of, reason_of, reason_of_polled};
 use crate::operations::setting_up::polled::Polled;
 use crate::telemetry::page::dead_letters::ListingCache;
 use crate::telemetry::page::report::{FailedRow, Listing, shortened};
@@ -55,42 +53,29 @@ async fn query(settings: &Settings) -> Result<Listing, SetupError> {
     if let Some(polled) = Polled::of(settings) {
         let sql = polled.settings.connect(TIMEOUT).await?;
         let rows = polled.open(&sql, None).await?.blocking(&sql, &filter).await?;
-        return Ok(Listing { rows: rows.into_iter().map(from_outbox).collect(), error: None });
+        return Ok(Listing { rows: rows.into_iter().map(failed_row).collect(), error: None });
     }
     let admin = AnyDlqAdmin::open(settings).await.map_err(SetupError::Dlq)?;
     let mut rows = admin.list(&filter, -1).await.map_err(SetupError::Dlq)?;
     // Many deferred rows must not hide a failed one.
-    if rows.iter().any(|entry| reason_of(entry) == Reason::Deferred) {
+    if rows.iter().any(|entry| entry.row_reason() == Reason::Deferred) {
         let after = rows.last().map_or(-1, |entry| entry.id);
         let rejected = Filter { causes: vec![CauseKind::Row], ..filter };
         rows.extend(admin.list(&rejected, after).await.map_err(SetupError::Dlq)?);
     }
     let error = admin.warnings().first().map(|warning| shortened(&warning.to_string()));
-    Ok(Listing { rows: rows.into_iter().map(from_store).collect(), error })
+    Ok(Listing { rows: rows.into_iter().map(failed_row).collect(), error })
 }
 
-fn from_store(entry: Listed) -> FailedRow {
+fn failed_row<S>(entry: Listed<S>) -> FailedRow {
     FailedRow {
         id: entry.id,
-        state_name: name_of(&entry).to_string(),
-        leaves_by_itself: reason_of(&entry) == Reason::Deferred,
-        state: entry.state,
-        age_seconds: Some(entry.age.as_secs()),
+        state: entry.state_word().to_owned(),
+        state_name: entry.name().to_string(),
+        leaves_by_itself: matches!(entry.row_reason(), Reason::Deferred | Reason::Retrying),
+        age_seconds: entry.age.map(|age| age.as_secs()),
         destination: entry.topic.or(entry.route).as_deref().map(shortened),
         key: entry.key.as_deref().map(shortened),
         reason: entry.reason.as_deref().map(shortened),
-    }
-}
-
-fn from_outbox(row: Blocking) -> FailedRow {
-    FailedRow {
-        id: row.id,
-        state_name: reason_of_polled(&row).name().to_string(),
-        leaves_by_itself: reason_of_polled(&row) == Reason::Retrying,
-        state: row.state,
-        age_seconds: row.age.map(|age| age.as_secs()),
-        destination: row.route.as_deref().map(shortened),
-        key: row.key.as_deref().map(shortened),
-        reason: row.reason.as_deref().map(shortened),
     }
 }

@@ -68,7 +68,7 @@ pub(crate) async fn unparked_keys(settings: &Settings, tables: &[TableName]) -> 
             changes.insert((name.clone(), Change::Table));
         }
         if let (Some(outbox), Some(topic), Some(route)) = (outbox, &entry.topic, &entry.route)
-            && entry.cause == CauseKind::Parked.word()
+            && entry.cause == CauseKind::Parked
             && outbox.router.order_scope() != OrderScope::Key
             && outbox.router.parked_topic(Some(route.as_bytes())).is_some_and(|own| *own != **topic)
         {

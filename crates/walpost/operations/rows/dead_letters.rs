@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use walpost_core::codes;
-use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
+use walpost_core::dlq::admin::{Filter, Listed, State};
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
-use walpost_core::rows::{Name, Reason};
+use walpost_core::rows::Reason;
 use walpost_core::table::TableName;
 use walpost_postgres::own_records::dropped::Recorded;
-use walpost_postgres::poll::Blocking;
 
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
@@ -54,7 +53,7 @@ impl DeadLetters {
         let mut heads = Heads::default();
         let keep = |mut entry: Listed| {
             heads.pass_on_reason(&mut entry);
-            let reason = reason_of(&entry);
+            let reason = entry.row_reason();
             let id = entry.event_id.unwrap_or_default();
             if reason != Reason::Dropped || !recorded.contains(&id) {
                 add(all.0.entry(entry.outbox).or_default(), id, reason);
@@ -79,12 +78,12 @@ struct Head {
 
 impl Heads {
     pub(crate) fn observe(&mut self, entry: &Listed) {
-        let reason = reason_of(entry);
+        let reason = entry.row_reason();
         let key = (entry.outbox.clone(), entry.route.clone(), entry.key.clone());
         let is_first = self.0.get(&key).is_none_or(|head| entry.id < head.id);
         if is_first && !matches!(reason, Reason::Settled | Reason::Dropped) {
             let deferral = entry.reason.clone().filter(|_| reason == Reason::Deferred);
-            let is_being_sent = reason == Reason::BehindFailedRow && entry.state == State::Replay.word();
+            let is_being_sent = reason == Reason::BehindFailedRow && entry.state == State::Replay;
             self.0.insert(key, Head { id: entry.id, deferral, is_being_sent });
         }
     }
@@ -93,14 +92,14 @@ impl Heads {
     pub(crate) fn explain(&self, entry: &mut Listed) -> bool {
         let key = (entry.outbox.clone(), entry.route.clone(), entry.key.clone());
         let Some(head) = self.0.get(&key).filter(|head| head.id < entry.id) else { return false };
-        if reason_of(entry) != Reason::BehindFailedRow {
+        if entry.row_reason() != Reason::BehindFailedRow {
             return true;
         }
-        if head.deferral.is_some() {
-            entry.reason.clone_from(&head.deferral);
-        } else if head.is_being_sent && entry.state == State::Waiting.word() {
+        if let Some(deferral) = &head.deferral {
+            entry.set_reason(deferral.clone());
+        } else if head.is_being_sent && entry.state == State::Waiting {
             let what = format!("it follows the entry {}, which is being sent", head.id);
-            entry.reason = Some(Problem::new(codes::ROW_DEFERRED, what).to_stored());
+            entry.set_reason(Problem::new(codes::ROW_DEFERRED, what).to_stored());
         }
         true
     }
@@ -125,43 +124,6 @@ pub(crate) async fn open_whole(settings: &Settings) -> Result<Option<AnyDlqAdmin
         .cause("part of the DLQ is unreadable")
         .hint(Hint::new("for details, run: ").walpost("dlq list"));
     Err(CommandError::new(Exit::CheckpointRefused, failure))
-}
-
-/// Returns what a dead letter says about its row.
-pub(crate) fn reason_of(entry: &Listed) -> Reason {
-    if entry.state == State::Sent.word() {
-        Reason::Settled
-    } else if entry.state == State::Dropped.word() {
-        Reason::Dropped
-    } else if entry.deferred().is_some() {
-        Reason::Deferred
-    } else if entry.cause == CauseKind::Parked.word() {
-        Reason::BehindFailedRow
-    } else {
-        Reason::Failed
-    }
-}
-
-/// Returns what people read for the state of a dead letter.
-pub(crate) fn name_of(entry: &Listed) -> Name {
-    if entry.state == State::Drop.word() {
-        return Name::Dropping;
-    }
-    match reason_of(entry) {
-        Reason::Failed | Reason::BehindFailedRow if entry.state == State::Replay.word() => Name::Replaying,
-        reason => reason.name(),
-    }
-}
-
-/// Like [`reason_of`], for a row of a polled table.
-pub(crate) fn reason_of_polled(row: &Blocking) -> Reason {
-    if row.cause == CauseKind::Parked.word() {
-        Reason::BehindFailedRow
-    } else if row.state == State::Waiting.word() {
-        Reason::Failed
-    } else {
-        Reason::Retrying
-    }
 }
 
 /// Returns whether a dead letter with this table name may be of an outbox. A name that no outbox has now may be any

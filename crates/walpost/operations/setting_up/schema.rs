@@ -21,10 +21,7 @@ pub(crate) struct Schema(Vec<RelayTable>);
 
 impl Schema {
     /// Returns the relay's tables, or the error that keeps it from publishing.
-    pub(crate) async fn read(
-        sql: &sql::Session,
-        settings: &Settings,
-    ) -> Result<Result<Self, Finding>, PostgresError> {
+    pub(crate) async fn read(sql: &sql::Session, settings: &Settings) -> Result<Result<Self, Finding>, PostgresError> {
         let mut tables = wanted::support_tables(settings);
         // The ranges only refine the periods in that table.
         if tables.contains(&RelayTable::CoverageRange) && !RelayTable::Coverage.is_usable(sql).await? {

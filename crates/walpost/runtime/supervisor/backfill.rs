@@ -195,7 +195,8 @@ impl Supervisor {
 
     async fn publish_backfill(&mut self, connection: Connection, pending: &Pending, opened: Opened) -> AttemptEnd {
         // The store stays open, because a checkpoint file is locked only as long as that.
-        let Connection { sql, mut stream, store: _store, dlq_store, checkpoint, beginning, pauses, schema, .. } = connection;
+        let Connection { sql, mut stream, store: _store, dlq_store, checkpoint, beginning, pauses, schema, .. } =
+            connection;
         let Opened { read, streamed, claim, started_at, position, estimate } = opened;
         let (rows, exhausted, cursors) = read.into_rows(RowFilter::except(streamed, pending.readable.key.clone()));
         let progress = Progress { sql: Arc::clone(&sql), claim, cursors: cursors.clone(), started_at };
@@ -216,8 +217,14 @@ impl Supervisor {
             });
         };
         let relay_status = self.recorder.status().clone();
-        let pauses =
-            PauseWatch { sql: &sql, settings, status: &relay_status, applied: &pauses, schema: &schema, walsender: self.walsender.pid };
+        let pauses = PauseWatch {
+            sql: &sql,
+            settings,
+            status: &relay_status,
+            applied: &pauses,
+            schema: &schema,
+            walsender: self.walsender.pid,
+        };
         let context = Context { settings, status, stop: self.stop.clone(), server_gone, outdated: pauses.changed() };
         let mut sink = ProgressSink { sink: &mut self.sink, progress: &progress };
         let report =

@@ -75,7 +75,8 @@ impl Supervisor {
     async fn prepare_fill(&mut self, refused: &StartState) -> Result<(Plan, RepairLock), AttemptEnd> {
         let lock = RepairLock::take(&self.settings).await.map_err(AttemptEnd::FillFailed)?;
         let settings = patterns::expand(self.settings.clone()).await?;
-        let diagnosis = Diagnosis::read(&self.settings, &settings, Some(lock.session().endpoint()), OnDamage::Fail).await;
+        let diagnosis =
+            Diagnosis::read(&self.settings, &settings, Some(lock.session().endpoint()), OnDamage::Fail).await;
         let mut diagnosis = diagnosis.map_err(AttemptEnd::FillFailed)?;
         diagnosis.is_automatic = true;
         let Diagnosis { sql, server, state, stored, .. } = &diagnosis;

@@ -77,7 +77,14 @@ impl Supervisor {
         let stream =
             unlisted.watch(Replicated::new(stream, &sql, server.timeline, self.walsender.has_standbys.clone()));
         let walsender = self.walsender.pid;
-        let pauses = PauseWatch { sql: &sql, settings: &settings, status: &status, applied: &pauses, schema: &schema, walsender };
+        let pauses = PauseWatch {
+            sql: &sql,
+            settings: &settings,
+            status: &status,
+            applied: &pauses,
+            schema: &schema,
+            walsender,
+        };
         let mut stopped = self.drive(&mut session, stream, workers, &mut horizon, checker, &pauses).await;
         let end = &stopped.driven.end;
         if marker.finish(&sql, end).await {

@@ -276,8 +276,7 @@ fn state_names_are_unique() {
 
 #[test]
 fn remedies_name_only_commands_that_exist() {
-    let commands =
-        ["init", "repair", "checkpoint show", "checkpoint forget", "checkpoint copy"];
+    let commands = ["init", "repair", "checkpoint show", "checkpoint forget", "checkpoint copy"];
     for (.., state) in cases() {
         let remedy = state.problem().map(|problem| problem.hint.to_string()).unwrap_or_default();
         for (at, _) in remedy.match_indices("walpost ") {

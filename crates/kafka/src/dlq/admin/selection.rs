@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use walpost_core::dlq::ParkingKey;
-use walpost_core::dlq::admin::{Affected, CauseKind, FOLLOWS, Filter, Listed, Mark, Selection, State, TimeBound};
+use walpost_core::dlq::admin::{
+    Affected, CauseKind, FOLLOWS, Filter, Listed, Mark, Selection, State, Stored, TimeBound, Wait,
+};
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
@@ -108,26 +110,29 @@ fn to_listed(candidate: Candidate<'_>, now: Timestamp) -> Listed {
     };
     Listed {
         id,
-        state: state.word().to_owned(),
-        cause: entry.cause().word().to_owned(),
+        state,
+        wait: Wait::of_dead_letter(entry.cause(), candidate.reason()),
+        cause: entry.cause(),
         reason: candidate.reason().map(str::to_owned),
-        attempts: i32::try_from(entry.attempts()).unwrap_or(i32::MAX),
+        attempts: entry.attempts().into(),
         outbox: details.table.clone(),
         event_id: details.event_id.clone(),
         route: candidate.key().and_then(|key| key.route.as_deref()).map(text),
         key: candidate.key().map(|key| text(&key.key)),
         topic: details.topic.clone(),
-        timeline: i64::from(row.identity.timeline.0),
-        commit_lsn: row.identity.commit_lsn,
-        ordinal: i64::try_from(row.identity.ordinal).unwrap_or(i64::MAX),
-        commit_time: row.commit_time.to_rfc3339(),
-        first_at: document.first_at.to_rfc3339(),
-        last_at: entry.last_at().unwrap_or(document.first_at).to_rfc3339(),
-        marked_by,
-        marked_at: mark_record.map(|mark_record| mark_record.at.to_rfc3339()),
-        ended_at: entry.ended_at().map(Timestamp::to_rfc3339),
-        bytes: i64::try_from(details.bytes).unwrap_or(i64::MAX),
-        age: age(document.first_at, now),
+        age: Some(age(document.first_at, now)),
+        stored: Stored {
+            timeline: i64::from(row.identity.timeline.0),
+            commit_lsn: row.identity.commit_lsn,
+            ordinal: i64::try_from(row.identity.ordinal).unwrap_or(i64::MAX),
+            commit_time: row.commit_time,
+            first_at: document.first_at,
+            last_at: entry.last_at().unwrap_or(document.first_at),
+            marked_by,
+            marked_at: mark_record.map(|mark_record| mark_record.at),
+            ended_at: entry.ended_at(),
+            bytes: i64::try_from(details.bytes).unwrap_or(i64::MAX),
+        },
     }
 }
 

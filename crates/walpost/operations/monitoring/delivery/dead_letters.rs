@@ -1,7 +1,7 @@
 //! Finds the dead letters that keep events from being published, in both modes.
 
 use crate::exit::CommandError;
-use crate::operations::rows::dead_letters::{Heads, name_of};
+use crate::operations::rows::dead_letters::Heads;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use walpost_core::dlq::admin::Listed;
@@ -158,7 +158,7 @@ pub(super) async fn undecided_entries(
     let mut heads = Heads::default();
     let add = |mut entry: Listed| {
         heads.pass_on_reason(&mut entry);
-        if matches!(name_of(&entry), Name::Failed | Name::Parked) {
+        if matches!(entry.name(), Name::Failed | Name::Parked) {
             entries.insert(entry.id, entry.event_id);
         }
     };

@@ -19,7 +19,7 @@ use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
-use crate::operations::rows::dead_letters::{Heads, reason_of};
+use crate::operations::rows::dead_letters::Heads;
 
 /// Returns the note about skipped dead letters.
 pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<Problem>, CommandError> {
@@ -81,7 +81,7 @@ async fn skipped(admin: &AnyDlqAdmin) -> Result<Vec<Skipped>, dlq::Error> {
     let mut failed_keys = BTreeSet::new();
     let classify = |mut entry: Listed| {
         heads.pass_on_reason(&mut entry);
-        let reason = reason_of(&entry);
+        let reason = entry.row_reason();
         let Listed { id, event_id, outbox, route, key, state, .. } = entry;
         let is_skipped = match reason {
             Reason::Failed => {
@@ -89,7 +89,7 @@ async fn skipped(admin: &AnyDlqAdmin) -> Result<Vec<Skipped>, dlq::Error> {
                 true
             }
             Reason::BehindFailedRow if failed_keys.contains(&(outbox, route, key)) => true,
-            _ => reason == Reason::Dropped || state == State::Drop.word(),
+            _ => reason == Reason::Dropped || state == State::Drop,
         };
         if is_skipped {
             skipped.push(Skipped { id, event_id, is_open: reason != Reason::Dropped });
