@@ -92,7 +92,7 @@ impl Timestamp {
     }
 
     /// Formats the timestamp as RFC 3339 in UTC with six fractional digits: `2026-11-30T07:53:26.000001Z`. Years
-    /// outside 0 to 9999 get a sign, as in ISO 8601.
+    /// outside 0 to 9999 get a sign, as in ISO 8601. PostgreSQL has such years, which `jiff` cannot represent.
     #[must_use]
     pub fn to_rfc3339(self) -> String {
         const DAY: i64 = 86_400_000_000;

@@ -129,9 +129,5 @@ impl Router {
 
 /// Formats bytes as the server sends a `bytea`.
 fn bytea_text(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::from("\\x"), |mut text, byte| {
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    format!("\\x{}", hex::encode(bytes))
 }

@@ -1,28 +1,17 @@
 //! Quotes names and values for SQL, so that no statement interpolates raw text.
 //!
-//! Identifiers are always quoted, so `"Order.Outbox"` and `order` work as well as `orders`.
+//! Identifiers are always quoted, so `"Order.Outbox"` and `order` work as well as `orders`. A literal means
+//! the same under any setting of `standard_conforming_strings`.
 
 use std::fmt;
 
+pub use postgres_protocol::escape::{escape_identifier as quote_identifier, escape_literal as quote_literal};
 use walpost_core::table::TableName;
-
-/// Quotes a name as an SQL identifier.
-#[must_use]
-pub fn quote_identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
 
 /// Returns the quoted, schema-qualified name of a table.
 #[must_use]
 pub fn quote_table(name: &TableName) -> String {
     format!("{}.{}", quote_identifier(&name.schema), quote_identifier(&name.table))
-}
-
-/// Quotes text as an SQL literal that means the same under any setting of `standard_conforming_strings`.
-#[must_use]
-pub fn quote_literal(text: &str) -> String {
-    let quoted = text.replace('\'', "''");
-    if quoted.contains('\\') { format!(" E'{}'", quoted.replace('\\', "\\\\")) } else { format!("'{quoted}'") }
 }
 
 /// A valid replication slot name: 1 to 63 characters from `a-z`, `0-9` and `_` (`ReplicationSlotValidateName` in

@@ -51,18 +51,11 @@ fn ascii(json: &str) -> String {
 
 /// Formats bytes in the `bytea` hex format.
 pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::from("\\x"), |mut text, byte| {
-        // Writing to a `String` cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    format!("\\x{}", hex::encode(bytes))
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.strip_prefix("\\x")?.as_bytes();
-    let (pairs, rest) = digits.as_chunks::<2>();
-    let byte = |pair: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    rest.is_empty().then(|| pairs.iter().map(byte).collect())?
+    hex::decode(text.strip_prefix("\\x")?).ok()
 }
 
 /// Parses the output of [`write()`]. Returns `None` for any other input.

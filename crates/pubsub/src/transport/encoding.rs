@@ -170,8 +170,7 @@ fn ordering_key<'a>(key: &'a [u8], attributes: &mut BTreeMap<&str, Cow<'_, str>>
     if original.len() <= MAX_VALUE_BYTES {
         attributes.insert(KEY_HEADER, original.into());
     }
-    let hash: String = Sha256::digest(key).iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("sha256:{hash}").into()
+    format!("sha256:{}", hex::encode(Sha256::digest(key))).into()
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ impl Variant {
     fn applies(&self, facts: &Facts) -> bool {
         let values = facts.resolve(&self.column).map(|column| facts.values(column)).unwrap_or_default();
         // A `bytea` value is sampled in hexadecimal.
-        let hexadecimal: String = self.contains.bytes().map(|byte| format!("{byte:02x}")).collect();
+        let hexadecimal = hex::encode(&self.contains);
         let is_found = values.iter().any(|value| value.contains(&self.contains) || value.contains(&hexadecimal));
         !values.is_empty() && is_found != self.is_negated
     }

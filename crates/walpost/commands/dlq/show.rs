@@ -173,7 +173,7 @@ pub(in crate::commands) fn text_or_hex(bytes: &[u8]) -> String {
         Err(error) if error.error_len().is_none() => {
             String::from_utf8_lossy(bytes.get(..error.valid_up_to()).unwrap_or_default()).into_owned()
         }
-        Err(_) => bytes.iter().fold(String::from("\\x"), |hex, byte| hex + &format!("{byte:02x}")),
+        Err(_) => format!("\\x{}", hex::encode(bytes)),
     }
 }
 
