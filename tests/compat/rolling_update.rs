@@ -1,4 +1,5 @@
 //! A rolling update from the last release, while writers commit, loses and reorders nothing. It needs no `init` first.
+//! The same holds for the way back, and a pause binds the instances of both versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -70,7 +71,30 @@ fn roll_to(shop: &mut Ordinary, program: &Path) {
     }
 }
 
-fn update_under_writers(mut shop: Ordinary) {
+/// Asserts that nothing is published while the writers commit further events.
+#[track_caller]
+fn assert_paused(shop: &Ordinary, writers: &Writers) {
+    let published = records(shop).len();
+    let wanted = writers.total() + 20 * WRITERS;
+    eventually("further commits", || writers.total() >= wanted);
+    assert_eq!(records(shop).len(), published);
+}
+
+/// Replaces the instances, and pauses the relay while both versions are running.
+fn roll_with_a_pause(shop: &mut Ordinary, writers: &Writers, program: &Path) {
+    shop.walpost.set_program(program);
+    shop.instances.push(shop.start_instance().unwrap());
+    shop.instances.remove(0).stop(LIMIT).unwrap().assert_success();
+    await_progress(shop, writers, "both versions to publish");
+    shop.call(&["pause"]).unwrap().assert_success();
+    assert_paused(shop, writers);
+    roll_to(shop, program);
+    assert_paused(shop, writers);
+    shop.call(&["resume"]).unwrap().assert_success();
+    await_progress(shop, writers, "the events after the pause");
+}
+
+fn update_under_writers(mut shop: Ordinary, release: &Path) {
     shop.start_instances().unwrap();
     let writers = Writers { committed: Default::default(), is_stopping: AtomicBool::new(false) };
     let url = shop.url(Role::Application);
@@ -83,12 +107,18 @@ fn update_under_writers(mut shop: Ordinary) {
         }
         await_progress(&shop, &writers, "the release to publish");
 
+        shop.call(&["pause"]).unwrap().assert_success();
         roll_to(&mut shop, Path::new(&*WALPOST));
+        assert_paused(&shop, &writers);
+        shop.call(&["resume"]).unwrap().assert_success();
         await_progress(&shop, &writers, "this version to publish before init");
         shop.call(&["status"]).unwrap().assert_success();
 
         shop.call_as(Role::Owner, &["init", "--grant-to", Role::Relay.name()]).unwrap().assert_success();
         await_progress(&shop, &writers, "this version to publish after init");
+
+        roll_with_a_pause(&mut shop, &writers, release);
+        roll_with_a_pause(&mut shop, &writers, Path::new(&*WALPOST));
     });
     shop.call(&["wait"]).unwrap().assert_success();
 
@@ -108,8 +138,9 @@ fn update_under_writers(mut shop: Ordinary) {
 
 fn update_each_set_up(mode: Mode) {
     let release = released_binary(RELEASE).unwrap();
-    update_under_writers(Ordinary::prepare(&release, mode).unwrap());
-    update_under_writers(Ordinary::prepare_long_form(&release, mode, Postgres::builder(), shared_kafka()).unwrap());
+    update_under_writers(Ordinary::prepare(&release, mode).unwrap(), &release);
+    let long_form = Ordinary::prepare_long_form(&release, mode, Postgres::builder(), shared_kafka()).unwrap();
+    update_under_writers(long_form, &release);
 }
 
 #[test]
