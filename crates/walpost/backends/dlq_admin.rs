@@ -134,9 +134,13 @@ impl AnyDlqAdmin {
 
                 let mut identities = Vec::new();
                 let keep = |entry: Listed| {
-                    if entry.timeline == i64::from(NO_TIMELINE.0) {
-                        let ordinal = entry.ordinal.cast_unsigned();
-                        identities.push(Identity { timeline: NO_TIMELINE, commit_lsn: entry.commit_lsn, ordinal });
+                    if entry.stored.timeline == i64::from(NO_TIMELINE.0) {
+                        let ordinal = entry.stored.ordinal.cast_unsigned();
+                        identities.push(Identity {
+                            timeline: NO_TIMELINE,
+                            commit_lsn: entry.stored.commit_lsn,
+                            ordinal,
+                        });
                     }
                 };
                 self.visit(&Filter::default(), keep).await?;

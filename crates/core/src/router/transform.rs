@@ -1,6 +1,6 @@
 //! The hook through which an outbox's events are validated, redacted and encoded.
 
-use std::fmt::{Debug, Write as _};
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use super::binding::Binding;

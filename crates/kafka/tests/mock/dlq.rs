@@ -110,7 +110,7 @@ async fn mark_records_the_client_and_the_user() {
     assert_eq!(admin.mark(&all, Mark::Drop, "alice@box").await.unwrap(), 1);
     let admin = DlqAdmin::open(&settings(&cluster), "relay", DLQ_TOPIC).await.unwrap();
     let listed = admin.list(&Filter::default(), -1);
-    assert_eq!(listed[0].marked_by.as_deref(), Some("desk (alice@box)"));
+    assert_eq!(listed[0].stored.marked_by.as_deref(), Some("desk (alice@box)"));
 }
 
 #[tokio::test]

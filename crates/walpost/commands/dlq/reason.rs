@@ -35,7 +35,7 @@ impl ShownReason {
         let statement = if has_code { problem.clone().without_hint().to_string() } else { problem.what.clone() };
         if let Wait::Deferred(deferred) = &entry.wait {
             problem = deferred.problem();
-        } else if let Some(topic) = &entry.topic {
+        } else if let Some(topic) = entry.topic.as_deref() {
             problem = problem.of_topic(topic);
         }
         let hint = with_config_file(closed_route::with_command(settings, problem), entry.id);

@@ -217,14 +217,9 @@ impl Supervisor {
             });
         };
         let relay_status = self.recorder.status().clone();
-        let pauses = PauseWatch {
-            sql: &sql,
-            settings,
-            status: &relay_status,
-            applied: &pauses,
-            schema: &schema,
-            walsender: self.walsender.pid,
-        };
+        let walsender = self.walsender.pid;
+        let pauses =
+            PauseWatch { sql: &sql, settings, status: &relay_status, applied: &pauses, schema: &schema, walsender };
         let context = Context { settings, status, stop: self.stop.clone(), server_gone, outdated: pauses.changed() };
         let mut sink = ProgressSink { sink: &mut self.sink, progress: &progress };
         let report =
