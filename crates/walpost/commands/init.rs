@@ -123,20 +123,7 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
         adoptions.extend(checks::gaps::unreadable_slot(&Context::new(settings, User::BeforeSetUp)).await?);
     }
     if run == Run::Dry {
-        say!("{}", script::dry_run(&preparation.plan).trim_end());
-        for finding in &adoptions {
-            say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
-        }
-        if preparation.plan.is_empty() {
-            for finding in preparation.missing_support(settings).await? {
-                say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
-            }
-        }
-        for table in triggers::unused(preparation.session(), settings).await? {
-            say!("{}{};", script::comment("This drops the triggers of poll mode."), table.drop_sql());
-        }
-        print_harms(&Harms::of(preparation.session(), settings, &preparation.plan.steps, extras).await?);
-        say!("-- dry run: nothing was changed");
+        print_dry_run(&preparation, settings, extras, adoptions).await?;
         preparation.check_privileges()?;
         return Ok(Progress::Complete);
     }
@@ -181,6 +168,26 @@ async fn prepare(settings: &Settings, extras: &Extras, run: Run) -> Result<Progr
     Ok(refusal.map_or(Progress::Complete, |refusal| Progress::Undecided(Box::new(refusal))))
 }
 
+/// Prints the SQL of WAL mode, with the warnings as comments.
+async fn print_dry_run(
+    preparation: &Preparation,
+    settings: &Settings,
+    extras: &Extras,
+    mut warnings: Vec<Finding>,
+) -> Result<(), SetupError> {
+    say!("{}", script::dry_run(&preparation.plan).trim_end());
+    if preparation.plan.is_empty() {
+        warnings.extend(preparation.missing_support(settings).await?);
+    }
+    print_as_comments(&warnings);
+    for table in triggers::unused(preparation.session(), settings).await? {
+        say!("{}{};", script::comment("This drops the triggers of poll mode."), table.drop_sql());
+    }
+    print_as_comments(&Harms::of(preparation.session(), settings, &preparation.plan.steps, extras).await?.findings);
+    say!("-- dry run: nothing was changed");
+    Ok(())
+}
+
 /// Asks each question of WAL mode before anything changes. Returns the tables that join an existing slot with rows.
 async fn ask(preparation: &Preparation, settings: &Settings, extras: &Extras) -> Result<Vec<TableName>, SetupError> {
     let sql = preparation.session();
@@ -210,8 +217,8 @@ async fn refuse_harms(
 }
 
 /// Adds them to the script of a dry run.
-fn print_harms(harms: &Harms) {
-    for finding in &harms.findings {
+fn print_as_comments(warnings: &[Finding]) {
+    for finding in warnings {
         say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
     }
 }

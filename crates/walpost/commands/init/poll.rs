@@ -8,7 +8,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::objects::{Object, RelayTable};
 use walpost_postgres::set_up::{Batch, Caller, script};
 
-use super::{Progress, Run, advance_sequences, print_harms, refuse_harms, repair};
+use super::{Progress, Run, advance_sequences, print_as_comments, refuse_harms, repair};
 use crate::checks;
 use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::reconfiguring::{destination, switch};
@@ -44,7 +44,7 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
         for finding in plan.missing_privileges.iter().chain(&warnings) {
             say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
         }
-        print_harms(&Harms::of(&sql, polled.settings, &plan.steps, extras).await?);
+        print_as_comments(&Harms::of(&sql, polled.settings, &plan.steps, extras).await?.findings);
         say!("-- dry run: nothing was changed");
         return Ok(Progress::Complete);
     }
