@@ -27,74 +27,44 @@ SELECT format_version, system_identifier::text AS system_identifier, timeline, d
        (to_jsonb(stored) ->> 'settled_through')::pg_lsn AS settled_through, epoch
 FROM walpost.checkpoint AS stored WHERE relay = $1";
 
-/// The columns are in the order of `Columns::parameters`.
+/// Returns the statement that writes a checkpoint with a new epoch. If the row exists, `progress` gives its position,
+/// its commit time and its two columns for settled rows. The parameters are those of `Columns::parameters`.
 ///
 /// The first epoch is the Unix time in seconds, so that a claim after the row was deleted cannot reuse the epoch of a
 /// relay that is still running.
-macro_rules! upsert {
-    ($position:expr, $commit_time:expr, $settled_commit_lsn:expr, $settled_through:expr) => {
-        concat!(
-            "INSERT INTO walpost.checkpoint AS stored (relay, format_version, system_identifier, timeline, database, \
-             slot,",
-            " position, commit_time, settled_commit_lsn, settled_through, epoch, updated_at)",
-            " VALUES ($1, $2, $3::text::numeric, $4, $5, $6, $7, $8, $9, $10, extract(epoch FROM now())::bigint, \
-             now())",
-            " ON CONFLICT (relay) DO UPDATE SET format_version = excluded.format_version,",
-            " system_identifier = excluded.system_identifier, timeline = excluded.timeline, database = \
-             excluded.database,",
-            " slot = excluded.slot, position = ",
-            $position,
-            ", commit_time = ",
-            $commit_time,
-            ", settled_commit_lsn = ",
-            $settled_commit_lsn,
-            ", settled_through = ",
-            $settled_through,
-            ", epoch = stored.epoch + 1, updated_at = now() WHERE stored.format_version <= excluded.format_version \
-             RETURNING epoch"
-        )
-    };
-}
-
-/// Selects `$stored` if the stored position is at or past the offered one, and `$offered` otherwise. A predecessor may
-/// have written the row between the load and the claim.
-macro_rules! furthest {
-    ($stored:literal, $offered:literal) => {
-        concat!(
-            "CASE WHEN stored.system_identifier = excluded.system_identifier AND stored.slot = excluded.slot",
-            " AND stored.timeline = excluded.timeline AND stored.position >= excluded.position THEN ",
-            $stored,
-            " ELSE ",
-            $offered,
-            " END"
-        )
-    };
-}
-
-// Mirrors `Checkpoint::claimed`. The position never moves back past a predecessor's write, because the slot may already
-// be confirmed that far.
-const CLAIM: &str = upsert!(
-    "CASE WHEN stored.system_identifier = excluded.system_identifier AND stored.slot = excluded.slot \
-     THEN greatest(stored.position, excluded.position) ELSE excluded.position END",
-    furthest!(
-        "coalesce(stored.commit_time, excluded.commit_time)",
-        "coalesce(excluded.commit_time, stored.commit_time)"
-    ),
-    furthest!(
-        "CASE WHEN stored.settled_commit_lsn >= stored.position THEN stored.settled_commit_lsn END",
-        "CASE WHEN stored.system_identifier <> excluded.system_identifier OR stored.slot <> excluded.slot \
-         OR stored.position <= excluded.settled_commit_lsn THEN excluded.settled_commit_lsn END"
-    ),
-    furthest!(
-        "CASE WHEN stored.settled_commit_lsn >= stored.position THEN stored.settled_through END",
-        "CASE WHEN stored.system_identifier <> excluded.system_identifier OR stored.slot <> excluded.slot \
-         OR stored.position <= excluded.settled_commit_lsn THEN excluded.settled_through END"
+fn upsert_statement(progress: &str) -> String {
+    format!(
+        "INSERT INTO walpost.checkpoint AS stored (relay, format_version, system_identifier, timeline, database, slot,
+             position, commit_time, settled_commit_lsn, settled_through, epoch, updated_at)
+         VALUES ($1, $2, $3::text::numeric, $4, $5, $6, $7, $8, $9, $10, extract(epoch FROM now())::bigint, now())
+         ON CONFLICT (relay) DO UPDATE
+         SET format_version = excluded.format_version, system_identifier = excluded.system_identifier,
+             timeline = excluded.timeline, database = excluded.database, slot = excluded.slot,
+             (position, commit_time, settled_commit_lsn, settled_through) = ({progress}),
+             epoch = stored.epoch + 1, updated_at = now()
+         WHERE stored.format_version <= excluded.format_version
+         RETURNING epoch"
     )
-);
+}
 
-// Also overwrites the commit time, which belongs to the last commit before the old position.
-const REPLACE: &str =
-    upsert!("excluded.position", "excluded.commit_time", "excluded.settled_commit_lsn", "excluded.settled_through");
+/// The progress after a claim, which mirrors `Checkpoint::claimed`. A predecessor may have written the row between the
+/// load and the claim. The position never moves back past that write, because the slot may already be confirmed that far.
+const CLAIM: &str = "
+SELECT CASE WHEN is_same_slot THEN greatest(stored.position, excluded.position) ELSE excluded.position END,
+       CASE WHEN is_stored_ahead THEN coalesce(stored.commit_time, excluded.commit_time)
+            ELSE coalesce(excluded.commit_time, stored.commit_time) END,
+       CASE WHEN keeps_stored_rows THEN stored.settled_commit_lsn WHEN takes_new_rows THEN excluded.settled_commit_lsn END,
+       CASE WHEN keeps_stored_rows THEN stored.settled_through WHEN takes_new_rows THEN excluded.settled_through END
+FROM (SELECT stored.system_identifier = excluded.system_identifier AND stored.slot = excluded.slot AS is_same_slot)
+         AS source,
+     LATERAL (SELECT is_same_slot AND stored.timeline = excluded.timeline AND stored.position >= excluded.position
+                  AS is_stored_ahead) AS comparison,
+     LATERAL (SELECT is_stored_ahead AND stored.settled_commit_lsn >= stored.position AS keeps_stored_rows,
+                     NOT is_stored_ahead AND (NOT is_same_slot OR stored.position <= excluded.settled_commit_lsn)
+                         AS takes_new_rows) AS settled";
+
+/// The progress after a replacement. The stored commit time belongs to the last commit before the old position.
+const REPLACE: &str = "excluded.position, excluded.commit_time, excluded.settled_commit_lsn, excluded.settled_through";
 
 const SAVE: &str = "
 UPDATE walpost.checkpoint SET format_version = $2, system_identifier = $3::text::numeric, timeline = $4, database = $5,
@@ -146,9 +116,9 @@ impl PostgresStore {
         Ok(self.execute(FORGET, &[&relay]).await? > 0)
     }
 
-    async fn upsert(&mut self, statement: &str, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
+    async fn upsert(&mut self, progress: &str, checkpoint: &Checkpoint) -> Result<Epoch, Error> {
         let columns = Columns::new(&self.relay, checkpoint);
-        let rows = self.query(statement, &columns.parameters()).await?;
+        let rows = self.query(&upsert_statement(progress), &columns.parameters()).await?;
         match rows.first() {
             Some(row) => Ok(Epoch(unsigned(row, "epoch")?)),
             // The upsert only skips a row that has a newer format.
