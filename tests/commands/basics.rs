@@ -231,10 +231,13 @@ fn runs_with_minimal_privileges() {
         .assert_said(5, &["walpost.checkpoint", "walpost.dead_letter", &format!("walpost init --grant-to {role}")]);
     rig.sql(&format!("GRANT USAGE ON SCHEMA walpost TO {role}"));
     rig.sql(&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.checkpoint, walpost.dead_letter TO {role}"));
+    let remedy = format!("walpost init --grant-to {role}");
+    rig.call(&["check"]).assert_said(5, &["[schema_incomplete]", &remedy]);
+    rig.call(&["init"]).assert_said(0, &[&remedy]);
+    rig.sql(&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA walpost TO {role}"));
     rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     publish_and_stop(&rig, 0);
     rig.call(&["checkpoint", "show"]).assert_success();
-    rig.call(&["init"]).assert_said(0, &[&format!("walpost init --grant-to {role}")]);
 }
 
 #[test]

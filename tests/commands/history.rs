@@ -41,7 +41,7 @@ fn works_without_the_table_and_sums_up_retention() {
     insert(&rig, "a", 1, "0");
     rig.catch_up();
     rig.sql("DROP TABLE walpost.history");
-    call(&rig, "replay --since 1h --yes").assert_said(0, &["[history_not_recorded]", "resent 1 event"]);
+    call(&rig, "replay --since 1h --yes").assert_said(4, &["[schema_incomplete] … walpost.history"]);
     call(&rig, "prune --older-than published --yes").assert_said(0, &["[history_not_recorded]", "removed 1 row"]);
     call(&rig, "history").assert_said(4, &["walpost init"]);
     rig.configure(|config| {

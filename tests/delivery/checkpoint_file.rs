@@ -56,11 +56,15 @@ fn unusable_file_exits_with_11_and_hint() {
     }
     fs::create_dir(path.parent().unwrap()).unwrap();
     fs::write(&path, b"damaged").unwrap();
-    rig.adopt_slot().assert_success();
+    rig.adopt_slot().assert_said(0, &["loses nothing unless"]);
     rig.insert("key", 10, 10);
     let relay = rig.start_streaming();
     rig.assert_delivered(Repeats::Forbidden);
     relay.stop(LIMIT).unwrap().assert_success();
+
+    fs::write(&path, b"damaged").unwrap();
+    rig.drop_slot();
+    rig.adopt_slot().assert_said(4, &["[slot_missing]", "walpost checkpoint forget"]);
 }
 
 #[test]

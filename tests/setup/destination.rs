@@ -171,7 +171,7 @@ fn a_relay_that_lacks_tables_publishes_nothing_until_init_has_added_them() {
     rig.walpost.set_variable("WALPOST_SOURCE__URL", &own);
     rig.call(&["init"]).assert_said(0, &["warning: [schema_incomplete]"]);
     rig.insert("key", 0, 3);
-    let refusal = ["[schema_incomplete] … walpost.horizon", "--grant-to"];
+    let refusal = ["[schema_incomplete] … walpost.destination", "a dropped one needs a restore", "--grant-to"];
     run_until_now(&rig, &[]).assert_said(4, &refusal);
     rig.call(&["check"]).assert_said(5, &refusal);
 
@@ -182,4 +182,36 @@ fn a_relay_that_lacks_tables_publishes_nothing_until_init_has_added_them() {
     rig.assert_delivered(Repeats::Forbidden);
     let checked = rig.call(&["check"]);
     assert!(checked.code() == Some(0) && !checked.output.says("[support_table_missing]"), "{checked:?}");
+}
+
+#[test]
+fn no_fill_and_no_replay_publishes_after_the_table_of_the_pauses_was_dropped() {
+    let mut rig = Rig::ready("sink_dropped", &["public.outbox"]);
+    rig.configure(|config| config.set("source", "on_slot_lost", "'fill'"));
+    rig.insert("key", 0, 1);
+    rig.catch_up();
+    rig.call(&["pause"]).assert_success();
+    rig.sql("DROP TABLE walpost.destination");
+    let refusal = ["[schema_incomplete] … walpost.destination"];
+    rig.call(&["replay", "--since", "1h", "--yes"]).assert_said(4, &refusal);
+    rig.drop_slot();
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &refusal);
+    rig.call(&["run"]).assert_said(4, &refusal);
+    rig.assert_delivered(Repeats::Forbidden);
+}
+
+#[test]
+fn a_relay_without_stores_in_the_database_needs_its_tables_once_it_has_used_them() {
+    let mut rig = Rig::with_tables("sink_no_stores", &["public.outbox"]);
+    rig.configure(|config| config.set("checkpoint", "store", "'slot'").set("dead_letter", "on_bad_row", "'stop'"));
+    rig.configure(|config| config.set("dead_letter", "on_closed_route", "'hold'"));
+    rig.init();
+    let relay = rig.start_streaming();
+    rig.sql("DROP SCHEMA walpost CASCADE");
+    relay.wait_for_log("[schema_incomplete]", LIMIT).unwrap();
+    relay.stop(LIMIT).unwrap();
+
+    rig.insert("key", 0, 3);
+    run_until_now(&rig, &[]).assert_success();
+    rig.assert_delivered(Repeats::Forbidden);
 }

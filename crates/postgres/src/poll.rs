@@ -267,6 +267,7 @@ impl PolledTable {
             .except(is_open, Reason::Ready)
             .except(format!("{is_timed} AND {is_new} AND NOT ({})", self.sql.is_due("now()")), Reason::Scheduled)
             .except(format!("{is_timed} AND {} > 0", columns.attempt_count), Reason::Retrying)
+            .except(self.sql.is_paused(), Reason::Deferred)
             .except(is_parked, Reason::BehindFailedRow)
             .except(is_dead, Reason::Failed)
             .except(is_sent, Reason::Settled)

@@ -12,7 +12,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::reconfiguring::publisher::source;
-use crate::operations::setting_up::schema;
+use crate::operations::setting_up::schema::Schema;
 use crate::output;
 use crate::report::pauses::problem;
 
@@ -41,17 +41,10 @@ pub(crate) fn refusal(topic: Option<&str>, pause: &Pause) -> CommandError {
     CommandError::new(Exit::Paused, problem(topic, pause))
 }
 
-/// Like [`load`], for a caller that is about to publish. Fails if the role cannot read the pauses.
-pub(crate) async fn load_to_publish(sql: &sql::Session, settings: &Settings) -> Result<Pauses, SetupError> {
-    if let Some(finding) = schema::hidden_pauses(sql, settings).await? {
-        return Err(CommandError::refusal(&finding).into());
-    }
-    Ok(load(sql, settings).await?)
-}
-
-/// Fails if the relay or any topic is paused, because the command would publish by itself.
+/// Fails if the relay or any topic is paused, or may be, because the command would publish by itself.
 pub(crate) async fn refuse_any(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
-    match load_to_publish(sql, settings).await?.all().next() {
+    Schema::read(sql, settings).await?.map_err(|finding| CommandError::refusal(&finding))?;
+    match load(sql, settings).await?.all().next() {
         Some((topic, pause)) => Err(refusal(topic, pause).into()),
         None => Ok(()),
     }

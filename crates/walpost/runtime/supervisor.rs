@@ -56,6 +56,7 @@ use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::Outcome;
 use crate::operations::long_reads;
+use crate::operations::setting_up::schema::Schema;
 use crate::runtime::driver::Clock;
 use crate::runtime::signals::Stop;
 use crate::telemetry::recorder::Recorder;
@@ -80,6 +81,8 @@ pub(crate) struct Supervisor {
     dlq_cache: dlq::AnyDlqCache,
     /// The number of open dead letters at the end of the last session.
     open_dead_letters: u64,
+    /// The tables that the last connection found.
+    schema: Schema,
     milestones: Milestones,
     carryover: Carryover,
     waits: Waits,
@@ -178,6 +181,7 @@ impl Supervisor {
             seed,
             recorder,
             open_dead_letters: 0,
+            schema: Schema::default(),
             milestones: Milestones::default(),
             carryover: Carryover::new(),
             watches: Watches::default(),

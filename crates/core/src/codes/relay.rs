@@ -44,7 +44,7 @@ section! {
          so it publishes nothing. Run the hint's command.";
     SUPPORT_TABLE_MISSING = "support_table_missing" (Lasting):
         "A command needs one of walpost's tables, or the relay runs \
-         [without any](database-details.md#the-relay-needs-all-its-tables). Run `walpost init`.";
+         [without some](database-details.md#the-relay-needs-all-its-tables). Run `walpost init`.";
     STOP_FORCED = "stop_forced" (Passing): "A second signal ended the relay at once. Expect duplicates.";
     STOP_INCOMPLETE = "stop_incomplete" (Passing):
         "The relay stopped with pending records, which the next start sends. Consider raising `stop.timeout_ms`.";

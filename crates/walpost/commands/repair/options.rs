@@ -3,12 +3,17 @@
 use walpost_core::codes;
 use walpost_core::fill::rows;
 use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::StartState;
 
 use super::{Diagnosis, Fill};
 use crate::hint::command;
 use crate::operations::recovering::lost_slot::analysis::LossAnalysis;
+
+/// The relay confirms a position only after its checkpoint has that position.
+pub(super) const WITH_DAMAGED_CHECKPOINT: &str =
+    "loses nothing unless something else has moved or recreated the slot, which the damaged checkpoint cannot show";
 
 /// A recovery option, evaluated against the current state.
 #[derive(Debug)]
@@ -67,11 +72,20 @@ pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &LossAnalysis, fill: &Fi
 
 /// Describes the outcome of continuing from the slot's position.
 pub(super) fn adopting(diagnosis: &Diagnosis) -> Result<String, Vec<Problem>> {
+    // The other options cannot read a damaged checkpoint.
+    let mut hint = Hint::default();
+    if diagnosis.is_damaged {
+        hint = Hint::new("to delete the damaged checkpoint and see the other options, run: ")
+            .walpost("checkpoint forget")
+            .text(", then ")
+            .walpost("repair");
+    }
     let Some(slot) = &diagnosis.slot else {
-        return Err(vec![Problem::new(codes::SLOT_MISSING, "the slot does not exist")]);
+        return Err(vec![Problem::new(codes::SLOT_MISSING, "the slot does not exist").hint(hint)]);
     };
     if let Some(reason) = &slot.lost {
-        return Err(vec![Problem::new(codes::SLOT_LOST, format!("the server has invalidated the slot ({reason})"))]);
+        let what = format!("the server has invalidated the slot ({reason})");
+        return Err(vec![Problem::new(codes::SLOT_LOST, what).hint(hint)]);
     }
     let Some(confirmed) = slot.confirmed.filter(|position| position.is_valid()) else {
         return Err(vec![Problem::new(codes::SLOT_UNFINISHED, "the slot has no confirmed position")]);
@@ -80,6 +94,9 @@ pub(super) fn adopting(diagnosis: &Diagnosis) -> Result<String, Vec<Problem>> {
         let flushed = diagnosis.server.flushed;
         let what = format!("the slot's position {confirmed} is beyond the end of the server's WAL at {flushed}");
         return Err(vec![Problem::new(codes::POSITION_BEYOND_WAL, what)]);
+    }
+    if diagnosis.is_damaged {
+        return Ok(format!("{WITH_DAMAGED_CHECKPOINT}; duplicates any rows already published after {confirmed}"));
     }
     let loses_nothing = format!(
         "loses nothing that this server has, because the WAL from {confirmed} on is retained; duplicates any rows \

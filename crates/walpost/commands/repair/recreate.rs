@@ -45,8 +45,12 @@ async fn adopt_slot(diagnosis: &Diagnosis, slot: &SlotState, audit: &Audit<'_>) 
     continuity::claim(sql, settings, server, stored.as_ref()).await?;
     // No skipped row may count as published.
     continuity::apply(sql, settings, Occasion::Skip).await?;
-    let loss = slot.confirmed.and_then(|confirmed| options::adoption_loss(state, confirmed));
-    let entry = audit.begin("adopt slot", loss.as_deref().unwrap_or("loses nothing")).await;
+    let (loss, otherwise) = if diagnosis.is_damaged {
+        (None, options::WITH_DAMAGED_CHECKPOINT)
+    } else {
+        (slot.confirmed.and_then(|confirmed| options::adoption_loss(state, confirmed)), "loses nothing")
+    };
+    let entry = audit.begin("adopt slot", loss.as_deref().unwrap_or(otherwise)).await;
     let adopted = store.adopt_slot(server, slot, &factory::wanted(settings)).await?;
     entry.finish(0).await;
     report!("the checkpoint of relay {:?} is now at the slot's position, {}", adopted.relay, adopted.position);

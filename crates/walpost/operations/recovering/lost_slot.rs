@@ -109,6 +109,8 @@ pub(crate) struct Diagnosis {
     pub(crate) horizon: Option<Horizon>,
     /// The horizon from before `pg_upgrade`. It adds the unsettled rows to a fill, and proves nothing for a prune.
     pub(crate) horizon_before_upgrade: Option<i64>,
+    /// Whether the store has a checkpoint that cannot be read.
+    pub(crate) is_damaged: bool,
     /// Why a newer checkpoint than `stored` may exist.
     pub(crate) stale_warning: Option<Problem>,
     pub(crate) state: StartState,
@@ -148,12 +150,8 @@ impl Diagnosis {
         let mut store = factory::store(settings);
         let can_store_checkpoint = !wanted.requires(RelayTable::Checkpoint) || facts.has(RelayTable::Checkpoint);
         let peeked = if can_store_checkpoint { store.peek().await } else { Ok((None, None)) };
-        let (stored, stale_warning) = match peeked {
-            Err(error) if on_damage == OnDamage::Ignore && error.problem().code == codes::CHECKPOINT_DAMAGED => {
-                (None, None)
-            }
-            peeked => peeked?,
-        };
+        let is_damaged = peeked.as_ref().is_err_and(|error| error.problem().code == codes::CHECKPOINT_DAMAGED);
+        let (stored, stale_warning) = if is_damaged && on_damage == OnDamage::Ignore { (None, None) } else { peeked? };
         let server = inspect::server_state(&sql, connection).await?;
         let state = unfinished::start_state(&sql, settings, &server, slot.as_ref(), stored.as_ref()).await?;
         let slot_alone = startup::compare(&server, slot.as_ref(), None, &factory::wanted(settings));
@@ -174,6 +172,7 @@ impl Diagnosis {
             stored,
             horizon,
             horizon_before_upgrade,
+            is_damaged,
             stale_warning,
             state,
             slot_alone,

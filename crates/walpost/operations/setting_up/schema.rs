@@ -10,10 +10,15 @@ use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
-use walpost_postgres::objects::{RelayTable, TableAccess};
+use walpost_postgres::objects::RelayTable;
 
 use super::wanted;
 use crate::config::Settings;
+
+/// The tables with evidence of which rows were published. Without it, a prune keeps more rows and a fill sends more.
+/// Other settings have none of them, so a relay goes on without those that do not exist.
+const EVIDENCE: [RelayTable; 4] =
+    [RelayTable::Horizon, RelayTable::Origin, RelayTable::Statistics, RelayTable::CoverageRange];
 
 /// The tables on which a relay relies. There are none if it keeps nothing in the database.
 #[derive(Debug, Clone, Default)]
@@ -22,14 +27,19 @@ pub(crate) struct Schema(Vec<RelayTable>);
 impl Schema {
     /// Returns the relay's tables, or the error that keeps it from publishing.
     pub(crate) async fn read(sql: &sql::Session, settings: &Settings) -> Result<Result<Self, Finding>, PostgresError> {
-        let mut tables = wanted::support_tables(settings);
-        // The ranges only refine the periods in that table.
-        if tables.contains(&RelayTable::CoverageRange) && !RelayTable::Coverage.is_usable(sql).await? {
-            tables.retain(|table| *table != RelayTable::CoverageRange);
-        }
+        Self::default().read_again(sql, settings).await
+    }
+
+    /// Like [`read`](Self::read). An instance that has had tables cannot go on without any.
+    pub(crate) async fn read_again(
+        &self,
+        sql: &sql::Session,
+        settings: &Settings,
+    ) -> Result<Result<Self, Finding>, PostgresError> {
+        let tables = needed(sql, settings).await?;
         let lacking = unusable(sql, &tables).await?;
         let stores = wanted::stores(settings);
-        if stores.is_empty() && lacking.len() == tables.len() {
+        if self.0.is_empty() && stores.is_empty() && lacking.len() == tables.len() {
             return Ok(Ok(Self::default()));
         }
         // A store that the role cannot use has an error of its own, which also keeps the relay from publishing.
@@ -46,12 +56,18 @@ impl Schema {
     }
 }
 
-/// Returns the error for a command or a fill that would publish although it cannot see the relay's pauses.
-pub(crate) async fn hidden_pauses(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
-    if RelayTable::Destination.read_access(sql).await? != TableAccess::Denied {
-        return Ok(None);
+async fn needed(sql: &sql::Session, settings: &Settings) -> Result<Vec<RelayTable>, PostgresError> {
+    let mut tables = Vec::new();
+    for table in wanted::support_tables(settings) {
+        if EVIDENCE.contains(&table) && !table.exists(sql).await? {
+            continue;
+        }
+        // The ranges only refine the periods in that table.
+        if table != RelayTable::CoverageRange || RelayTable::Coverage.is_usable(sql).await? {
+            tables.push(table);
+        }
     }
-    Ok(Schema::read(sql, settings).await?.err())
+    Ok(tables)
 }
 
 async fn unusable(sql: &sql::Session, tables: &[RelayTable]) -> Result<Vec<RelayTable>, PostgresError> {
@@ -65,9 +81,17 @@ async fn unusable(sql: &sql::Session, tables: &[RelayTable]) -> Result<Vec<Relay
 }
 
 async fn incomplete(sql: &sql::Session, tables: &[RelayTable]) -> Result<Finding, PostgresError> {
+    let mut hint = Hint::grant_to(&inspect::role(sql).await?.name);
+    for table in tables {
+        if !table.exists(sql).await? {
+            let warning =
+                "a new table is empty, so a dropped one needs a restore, or its pauses and drops end. Otherwise, ";
+            hint = Hint::new(warning).append(hint);
+            break;
+        }
+    }
     let names: Vec<String> = tables.iter().map(|table| format!("walpost.{}", table.name())).collect();
-    let message = "missing or not writable, so the relay publishes nothing";
-    let hint = Hint::grant_to(&inspect::role(sql).await?.name);
+    let message = "missing or not writable, so the relay cannot go on publishing";
     let finding = Finding::error(codes::SCHEMA_INCOMPLETE, names.join(", "), message, hint);
     Ok(finding.cause("without all of its tables, the relay could miss a pause, a dropped event or a changed sink"))
 }

@@ -14,8 +14,8 @@ use crate::config::Settings;
 use crate::operations::setting_up::schema::Schema;
 use crate::operations::setting_up::wanted;
 
-/// Reports the tables that are missing, or that the role cannot read and write. That is only a warning for a relay that
-/// keeps nothing in the database.
+/// Reports the tables that are missing, or that the role cannot read and write. That is only a warning if the
+/// [`Schema`] allows the relay to publish.
 pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let wanted = wanted::in_own_schema(settings);
     let facts = Facts::read(sql, &wanted).await?;

@@ -92,7 +92,7 @@ impl Supervisor {
         let (sql, mut stop) = (Arc::clone(&connection.sql), self.stop.clone());
         let watch = self.walsender_watch();
         let applied = connection.pauses.clone();
-        let schema = connection.schema.clone();
+        let schema = self.schema.clone();
         let pauses = PauseWatch {
             sql: &sql,
             settings: &self.settings,
@@ -195,8 +195,7 @@ impl Supervisor {
 
     async fn publish_backfill(&mut self, connection: Connection, pending: &Pending, opened: Opened) -> AttemptEnd {
         // The store stays open, because a checkpoint file is locked only as long as that.
-        let Connection { sql, mut stream, store: _store, dlq_store, checkpoint, beginning, pauses, schema, .. } =
-            connection;
+        let Connection { sql, mut stream, store: _store, dlq_store, checkpoint, beginning, pauses, .. } = connection;
         let Opened { read, streamed, claim, started_at, position, estimate } = opened;
         let (rows, exhausted, cursors) = read.into_rows(RowFilter::except(streamed, pending.readable.key.clone()));
         let progress = Progress { sql: Arc::clone(&sql), claim, cursors: cursors.clone(), started_at };
@@ -218,8 +217,8 @@ impl Supervisor {
         };
         let relay_status = self.recorder.status().clone();
         let walsender = self.walsender.pid;
-        let pauses =
-            PauseWatch { sql: &sql, settings, status: &relay_status, applied: &pauses, schema: &schema, walsender };
+        let schema = &self.schema;
+        let pauses = PauseWatch { sql: &sql, settings, status: &relay_status, applied: &pauses, schema, walsender };
         let context = Context { settings, status, stop: self.stop.clone(), server_gone, outdated: pauses.changed() };
         let mut sink = ProgressSink { sink: &mut self.sink, progress: &progress };
         let report =

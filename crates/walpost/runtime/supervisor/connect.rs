@@ -46,7 +46,6 @@ use crate::backends::{checkpoint, dlq};
 use crate::operations::error::SetupError;
 use crate::operations::recovering::backfill::Pending;
 use crate::operations::rows::origin;
-use crate::operations::setting_up::schema::Schema;
 
 use self::inventory::Inventoried;
 use self::observe::{Observed, ResumePoint};
@@ -77,7 +76,6 @@ pub(super) struct Connection {
     /// The outboxes whose setup has not run yet.
     pub(super) awaited: Vec<TableName>,
     pub(super) pauses: Pauses,
-    pub(super) schema: Schema,
 }
 
 impl Supervisor {
@@ -123,7 +121,7 @@ impl Supervisor {
         let Inventoried { observed, checkpoint, backfill, dlq_store, inventory } = inventoried;
         let mut beginning = self.session_start(&observed, &checkpoint, inventory);
         self.skip_erased(&observed.point, &mut beginning).await?;
-        let ResumePoint { sql, schema, store, server, .. } = observed.point;
+        let ResumePoint { sql, store, server, .. } = observed.point;
         let CheckedOutboxes { awaited, sample, attachments, unlisted, .. } = observed.outboxes;
         sql.forget_facts();
         let known = self.recorder.status().lock().pauses.clone();
@@ -147,7 +145,6 @@ impl Supervisor {
             unlisted,
             awaited,
             pauses,
-            schema,
         })
     }
 

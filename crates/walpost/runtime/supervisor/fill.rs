@@ -108,7 +108,8 @@ impl Supervisor {
                 return Err(AttemptEnd::Unfillable(state.clone(), vec![reason]));
             }
         }
-        let pauses = pausing::load_to_publish(sql, &self.settings).await?;
+        self.require_schema(sql).await?;
+        let pauses = pausing::load(sql, &self.settings).await?;
         self.recorder.status().show_pauses(&pauses);
         if let Some((topic, pause)) = pauses.all().next() {
             let waiting = Problem::new(codes::PAUSED, "the slot was lost, and the fill waits for the end of a pause");

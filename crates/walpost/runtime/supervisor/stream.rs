@@ -54,7 +54,7 @@ impl Supervisor {
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
         let pauses = connection.pauses.clone();
-        let schema = connection.schema.clone();
+        let schema = self.schema.clone();
         self.session_settings.paused = pauses.paused();
         let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, attachments, .. } = connection;
         let start = beginning.position;

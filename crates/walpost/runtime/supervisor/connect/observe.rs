@@ -20,7 +20,6 @@ use crate::backends::{checkpoint, factory};
 use crate::exit::CommandError;
 use crate::operations::reconfiguring::{confirmation, switch};
 use crate::operations::recovering::lost_slot::unfinished;
-use crate::operations::setting_up::schema::Schema;
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::supervisor::decide::AttemptEnd;
 use crate::runtime::supervisor::progress::LastSession;
@@ -37,7 +36,6 @@ pub(super) struct Observed {
 /// Where the session will start, and the state from which that follows.
 pub(super) struct ResumePoint {
     pub(super) sql: Arc<sql::Session>,
-    pub(super) schema: Schema,
     pub(super) store: AnyStore,
     pub(super) stored: Option<Checkpoint>,
     pub(super) server: ServerState,
@@ -122,17 +120,22 @@ impl Supervisor {
             }
             return Err(self.no_start(state));
         };
-        let schema = self.require_schema(&sql).await?;
+        self.require_schema(&sql).await?;
         events::start(&state);
         let acknowledged = slot.confirmed.unwrap_or(position);
-        let sql = Arc::new(sql);
-        Ok(ResumePoint { sql, schema, store, stored, server, last_session, known, position, acknowledged })
+        Ok(ResumePoint { sql: Arc::new(sql), store, stored, server, last_session, known, position, acknowledged })
     }
 
     /// Fails unless the role can use all of the relay's tables. A new instance then exits, and any other one waits.
-    async fn require_schema(&self, sql: &sql::Session) -> Result<Schema, AttemptEnd> {
-        match Schema::read(sql, &self.settings).await? {
-            Ok(schema) => Ok(schema),
+    pub(in crate::runtime::supervisor) async fn require_schema(
+        &mut self,
+        sql: &sql::Session,
+    ) -> Result<(), AttemptEnd> {
+        match self.schema.read_again(sql, &self.settings).await? {
+            Ok(schema) => {
+                self.schema = schema;
+                Ok(())
+            }
             Err(finding) if self.has_seen_primary() => Err(AttemptEnd::SchemaUnavailable(finding)),
             Err(finding) => Err(AttemptEnd::SetupRefused(CommandError::refusal(&finding))),
         }
