@@ -59,7 +59,8 @@ fn instance_that_lost_its_lease_cannot_mark_rows() {
 fn lease_tables_of_format_1_open() {
     let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_format", &[]);
     rig.sql(include_str!("../fixtures/formats/polling-1.sql"));
-    rig.call(&["check"]).assert_success();
+    rig.call(&["check"]).assert_said(5, &["[schema_incomplete]"]);
+    rig.init();
     let _relay = rig.start_polling();
     rig.wait_for_count("status = 'sent'", 2);
     rig.call(&["dlq", "replay", "--all", "--yes"]).assert_success();
@@ -140,6 +141,8 @@ async fn late_lease_request_does_not_revive_the_settings_of_an_expired_instance(
 fn settings_are_compared_once_init_has_added_their_column() {
     let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_upgrade", &[]);
     rig.sql(include_str!("../fixtures/formats/polling-1.sql"));
+    rig.init();
+    rig.sql("ALTER TABLE walpost.poller DROP settings");
     rig.call(&["check"]).assert_said(0, &["[poll_settings_unrecorded]"]);
     let relay = rig.start_polling();
     rig.init();

@@ -188,7 +188,8 @@ fn suggested_commands_skip_transaction_of_bad_row() {
     let advice = ended.log.split_once("SELECT ").expect("a hint with SQL").1;
     let (statement, rest) = advice.split_once(')').expect("a statement");
     let command = rest.split_once("walpost ").expect("a command").1;
-    let command: Vec<&str> = command.split_whitespace().take(2).collect();
+    let command: Vec<&str> = command.split_whitespace().take(3).collect();
+    eventually("the walsender to exit", || rig.walsender().is_none());
     rig.sql(&format!("SELECT {statement})"));
     rig.call(&command).assert_success();
     let relay = rig.start();

@@ -50,7 +50,7 @@ pub(crate) fn create_role(name: &str) -> String {
 pub(crate) fn grants(role: &str) -> String {
     format!(
         "GRANT USAGE ON SCHEMA walpost TO {role}; \
-         GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.checkpoint, walpost.dead_letter TO {role}"
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA walpost TO {role}"
     )
 }
 

@@ -17,7 +17,7 @@ use crate::support::telemetry::wait_until_ready;
 pub(super) fn act_as(rig: &mut Rig, role: &str, password: Option<&str>) {
     rig.sql(&format!(
         "CREATE ROLE {role} LOGIN REPLICATION; GRANT USAGE ON SCHEMA walpost TO {role}; \
-         GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.checkpoint, walpost.dead_letter TO {role}"
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA walpost TO {role}"
     ));
     let url = rig.database.endpoint().url_for(role, password, rig.database.name());
     rig.configure(|config| config.set("source", "url", &toml_string(&url)));

@@ -173,7 +173,7 @@ fn refuses_fill_if_role_cannot_see_all_rows() {
     drop_slot(&rig);
     rig.sql(
         "CREATE ROLE humble LOGIN REPLICATION; GRANT USAGE ON SCHEMA walpost TO humble;
-         GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.checkpoint, walpost.dead_letter TO humble;
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA walpost TO humble;
          GRANT USAGE ON ALL SEQUENCES IN SCHEMA walpost TO humble",
     );
     let url = rig.database.endpoint().url_for("humble", None, rig.database.name());

@@ -84,7 +84,7 @@ fn offers_fill_first_with_its_requirements_to_role_without_select() {
     let role = format!("{}_role", rig.database.name());
     rig.sql(&format!(
         "CREATE ROLE {role} LOGIN REPLICATION; GRANT USAGE ON SCHEMA walpost TO {role};
-         GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.checkpoint, walpost.dead_letter TO {role}"
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA walpost TO {role}"
     ));
     let url = shared_postgres().url_for(&role, None, rig.database.name());
     rig.configure(|config| config.set("source", "url", &toml_string(&url)));
