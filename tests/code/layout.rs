@@ -166,9 +166,10 @@ fn is_in_a_module_tree(file: &Path) -> bool {
     if is_target || ["lib", "main", "build"].contains(&name) {
         return true;
     }
-    let parents = ["mod.rs", "lib.rs", "main.rs"].map(|parent| directory.join(parent));
+    let parents = ["mod.rs", "lib.rs", "main.rs", "Cargo.toml"].map(|parent| directory.join(parent));
     let mut texts = parents.into_iter().chain([directory.with_extension("rs")]).flat_map(fs::read_to_string);
-    texts.any(|text| text.contains(&format!("mod {name};")) || text.contains(&format!("mod r#{name};")))
+    let declarations = [format!("mod {name};"), format!("path = \"{name}.rs\"")];
+    texts.any(|text| declarations.iter().any(|declaration| text.contains(declaration)))
 }
 
 #[test]

@@ -117,6 +117,8 @@ fn settings_of_a_released_instance_are_compared() {
     for fixture in fixtures {
         let mut rig = empty_rig();
         rig.sql(&fixture.database.join("\n"));
+        expire_leases(&rig);
+        super::add_missing_tables(&rig);
         rig.sql(
             "UPDATE walpost.poller SET expires_at = 'infinity', \
              settings = settings || jsonb_build_object('table_oid', 'outbox'::regclass::int8)",
