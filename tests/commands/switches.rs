@@ -81,6 +81,8 @@ fn another_sink_is_refused_while_kafka_has_open_dead_letters() {
     let remaining = rig.confirm(&refused.log);
     remaining.assert_said(4, &["[sink_change_unconfirmed] … webhook"]);
     rig.confirm(&remaining.log).assert_success();
+    // The refused set-up has created nothing.
+    rig.init();
     rig.catch_up();
 }
 
