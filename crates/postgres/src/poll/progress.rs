@@ -44,8 +44,9 @@ impl Committed {
             "{is_timed} AND {next_attempt_at} <= {last_claim} AND ({} OR NOT {is_new})",
             sql.is_due(&self.clock)
         );
-        let dead_keys = format!("SELECT {key} FROM {table} WHERE ({may_block}) AND {is_dead}");
-        let is_blocked = format!("{is_dead} OR ({} AND {key} IN ({dead_keys}))", sql.is_parked);
+        // A window function, because the planner needs memory for each partition whenever a query names the table.
+        let has_dead_row = format!("{key} IS NOT NULL AND bool_or({is_dead}) OVER (PARTITION BY {key})");
+        let is_blocked = format!("{is_dead} OR ({} AND {has_dead_row})", sql.is_parked);
         let query = format!(
             "SELECT {id} FROM {}, LATERAL (
                  (SELECT {id} {} LIMIT 1) UNION ALL
@@ -53,8 +54,10 @@ impl Committed {
                   ORDER BY {next_attempt_at} LIMIT 1)) AS first
              WHERE {is_included}
              UNION
-             (SELECT {id} FROM {table} WHERE ({may_block}) AND ({is_blocked}) IS NOT TRUE AND {is_included}
-              ORDER BY {key}, {id} LIMIT 1)
+             (SELECT {id} FROM (
+                  SELECT {id}, {is_blocked} AS walpost_is_blocked FROM {table} WHERE {may_block} ORDER BY {key}, {id}
+              ) AS waiting
+              WHERE walpost_is_blocked IS NOT TRUE AND {is_included} LIMIT 1)
              ORDER BY 1",
             buckets(0..BUCKETS),
             sql.ready_rows()
