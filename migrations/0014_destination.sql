@@ -11,4 +11,5 @@ CREATE TABLE IF NOT EXISTS walpost.destination (
     place          text    NOT NULL
 );
 
-COMMENT ON TABLE walpost.destination IS 'The sinks of walpost relays. Change one with --confirm-sink-change.';
+-- Every relay has this table, so its comment states the version of the whole schema.
+COMMENT ON TABLE walpost.destination IS 'The sinks and the pauses of walpost relays. Schema version 1.';

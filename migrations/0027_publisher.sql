@@ -20,4 +20,4 @@ CREATE TABLE IF NOT EXISTS walpost.publisher (
     observed          jsonb       NOT NULL DEFAULT '{}'
 );
 
-COMMENT ON TABLE walpost.publisher IS 'The modes of walpost relays. Change one with --confirm-sink-change.';
+COMMENT ON TABLE walpost.publisher IS 'The modes of walpost relays. Change them only with walpost.';

@@ -28,6 +28,7 @@ use list::{LIST, Milestone, Rule, Sign};
 use walpost_core::codes::{self, Code};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
@@ -173,13 +174,11 @@ impl Check {
 
     /// Returns a finding of the relay as its status page and its metrics show it, if they do.
     pub(crate) fn shown(&self, finding: &Finding) -> Option<Finding> {
-        match finding.severity {
+        match finding.severity() {
             Severity::Note => None,
             // The relay's readiness shows a failing broker or route, and clears as soon as that recovers.
             Severity::Error if self.server() == Server::Broker && !finding.code.is_lasting() => None,
-            Severity::Warning if self.kind == Kind::Advice => {
-                Some(Finding { severity: Severity::Note, ..finding.clone() })
-            }
+            Severity::Warning if self.kind == Kind::Advice => Some(finding.clone().at_most(Severity::Note)),
             _ => Some(finding.clone()),
         }
     }
@@ -216,10 +215,11 @@ impl Check {
         if self.kind == Kind::Advice && context.user == User::Status {
             findings.retain(is_error);
         }
-        for finding in &mut findings {
-            finding.severity = finding.severity.min(self.highest_severity(context.user, finding.code));
-        }
-        Ok(findings)
+        let for_user = |finding: Finding| {
+            let highest = self.highest_severity(context.user, finding.code);
+            finding.at_most(highest)
+        };
+        Ok(findings.into_iter().map(for_user).collect())
     }
 }
 
@@ -279,7 +279,7 @@ async fn with_retry(check: &Check, context: &Context) -> Checked {
 pub(crate) async fn refuse_skipped_events(settings: &Settings, user: User) -> Result<Vec<Finding>, SetupError> {
     let Report { mut findings, failure } = run(&Context::new(settings, user), Server::Postgres).await;
     refuse_errors(&findings)?;
-    findings.retain(|finding| finding.severity == Severity::Warning);
+    findings.retain(|finding| finding.severity() == Severity::Warning);
     failure.map_or(Ok(findings), |error| Err(error.into()))
 }
 
@@ -300,7 +300,7 @@ impl Report {
         }
         if let Some(severity) = blocked.iter().map(|kind| kind.severity_if_unfinished(context.user)).max() {
             let known = self.findings.extract_if(.., |finding| finding.code == codes::WAITING_FOR_LOCK);
-            let severity = known.map(|finding| finding.severity).fold(severity, Severity::max);
+            let severity = known.map(|finding| finding.severity()).fold(severity, Severity::max);
             self.findings.push(neighbours::unfinished(context, severity).await);
         }
         if let Some(role) = context.observer() {
@@ -326,7 +326,7 @@ impl Report {
 }
 
 pub(crate) fn is_error(finding: &Finding) -> bool {
-    finding.severity == Severity::Error
+    finding.severity() == Severity::Error
 }
 
 fn failure_finding(error: &PostgresError) -> Finding {
@@ -334,7 +334,7 @@ fn failure_finding(error: &PostgresError) -> Finding {
 }
 
 /// Reports a request that has failed. If its problem has no next step, the failure may be temporary.
-fn failed_request(subject: &str, problem: Problem) -> Finding {
+fn failed_request(subject: impl Into<Subject>, problem: Problem) -> Finding {
     let finding = Finding::of(Severity::Error, subject, problem);
     if finding.hint.is_empty() { finding.hint("try again") } else { finding }
 }

@@ -20,6 +20,7 @@
 //!   snapshot during an outage, and treats archives like tables.
 
 pub(crate) mod checking;
+pub(crate) mod earlier;
 pub(crate) mod error;
 pub(crate) mod history;
 pub(crate) mod long_reads;

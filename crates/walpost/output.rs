@@ -12,7 +12,7 @@ use std::sync::{Mutex, PoisonError};
 
 use console::Term;
 pub(crate) use problem::{Line, ProblemLines};
-pub(crate) use terminal::{laid_out, laid_out_after};
+pub(crate) use terminal::{laid_out, laid_out_after, laid_out_lines};
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
@@ -56,7 +56,7 @@ fn write_error(text: &Hint) {
 
 /// Prints a problem as part of a report.
 pub(crate) fn report_problem(problem: &ProblemLines) {
-    keep(writeln!(io::stdout().lock(), "{}", laid_out(&problem.text, &Term::stdout())));
+    keep(writeln!(io::stdout().lock(), "{}", laid_out_lines(problem, &Term::stdout())));
 }
 
 /// Prints a finding as part of a report.

@@ -19,6 +19,7 @@ use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::subject::Subject as ProblemSubject;
 use walpost_core::time::Timestamp;
 use walpost_events::freshness::{Commit, Decision, Fetch, Outcome, Policy};
 use walpost_events::registry::{Encoder, Schemas};
@@ -134,7 +135,7 @@ impl Schemas for Registry {
         if guessed_names.len() < MAX_GUESSES && guessed_names.insert(record_name.to_owned()) {
             let message = "the schema offers several records or messages, and the event names none";
             let hint = format!("check the chosen one, {chosen}, and select it with record_name");
-            let finding = Finding::warning(codes::SCHEMA_RECORD_GUESSED, subject, message, hint);
+            let finding = Finding::warning(codes::SCHEMA_RECORD_GUESSED, ProblemSubject::other(subject), message, hint);
             log_finding!(&finding, record_name, chosen);
             lasting::show_setting(finding, Lifetime::UntilCleared);
         }
@@ -177,14 +178,14 @@ impl Subject {
         self.is_fetching = false;
         self.fetched = Some((began, Instant::now()));
         if let Some(code) = self.shown.take() {
-            lasting::clear(code, subject);
+            lasting::clear(code, ProblemSubject::other(subject));
         }
         match result {
             Ok(encoder) => {
                 if self.error.is_some() || self.encoder.as_ref().is_none_or(|old| old.id() != encoder.id()) {
                     tracing::info!(code = "schema_loaded", subject, schema_id = encoder.id(), "loaded a schema");
                     self.guessed_names.clear();
-                    lasting::clear(codes::SCHEMA_RECORD_GUESSED, subject);
+                    lasting::clear(codes::SCHEMA_RECORD_GUESSED, ProblemSubject::other(subject));
                 }
                 self.encoder = Some(Arc::new(encoder));
                 self.error = None;
@@ -193,9 +194,14 @@ impl Subject {
             Err(error) => {
                 let problem = error.problem();
                 let code = problem.code;
-                let finding = Finding::warning(code, subject, "cannot load a schema from the registry", "")
-                    .cause(problem.message_with_cause())
-                    .hint(problem.hint);
+                let finding = Finding::warning(
+                    code,
+                    ProblemSubject::other(subject),
+                    "cannot load a schema from the registry",
+                    "",
+                )
+                .cause(problem.message_with_cause())
+                .hint(problem.hint);
                 let is_new = self.error.as_ref().map(std::mem::discriminant) != Some(std::mem::discriminant(&error));
                 if is_new || self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                     log_finding!(&finding, is_cached = self.encoder.is_some());

@@ -8,7 +8,7 @@ pub(crate) mod pauses;
 pub(crate) mod problems;
 pub(crate) mod repeats;
 
-pub(crate) use events::Events;
+pub(crate) use events::{Events, Movement, Precision};
 use indicatif::HumanBytes;
 use problems::Detail;
 use walpost_core::codes;
@@ -103,7 +103,7 @@ impl Report {
     /// Names the notes, which are about settings that the operator may have chosen.
     pub(crate) fn note_summary(&self) -> Option<Line> {
         let mut codes: Vec<String> = Vec::new();
-        for note in self.findings.iter().filter(|finding| finding.severity == Severity::Note) {
+        for note in self.findings.iter().filter(|finding| finding.severity() == Severity::Note) {
             if !codes.contains(&note.code.to_string()) {
                 codes.push(note.code.to_string());
             }
@@ -142,6 +142,11 @@ impl Report {
             None => ("healthy", "but"),
         };
         if remarks.is_empty() { state.to_owned() } else { format!("{state}, {conjunction} {}", remarks.join(", and ")) }
+    }
+
+    /// Returns whether the relay publishes, and has no error.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.errors().next().is_none() && self.state.is_none() && self.pauses.relay.is_none()
     }
 
     /// Says that events are late, unless an operator wants that.
@@ -322,7 +327,10 @@ mod tests {
             |failed, parked| Events { dlq: DlqCounts { failed, parked, ..DlqCounts::default() }, ..Events::default() };
         assert_eq!(headline(with(1, 0)), "healthy, but 1 event has failed");
         assert_eq!(headline(with(0, 2)), "healthy, but 2 events are parked");
-        assert_eq!(headline(Events { is_retrying: true, ..Events::default() }), "healthy, but the relay is retrying");
+        assert_eq!(
+            headline(Events { movement: Movement::Retrying, ..Events::default() }),
+            "healthy, but the relay is retrying"
+        );
         let late = Events { pending: Some(5), oldest: Some(Duration::from_secs(61)), ..Events::default() };
         assert_eq!(headline(late), "healthy, but events are late");
     }

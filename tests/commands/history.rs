@@ -34,6 +34,26 @@ fn records_each_operation_without_keys_or_payloads() {
 }
 
 #[test]
+fn a_prune_is_known_by_its_facts_or_by_the_sentence_of_an_earlier_release() {
+    let (rig, _) = events_rig("history_facts");
+    rig.init();
+    insert(&rig, "a", 1, "0");
+    rig.catch_up();
+    call(&rig, "prune --older-than published --yes").assert_success();
+    rig.sql("CREATE TABLE whole AS TABLE walpost.history");
+    for (change, is_known) in [
+        ("subject = 'other words'", true),
+        ("progress = progress - 'facts_1'", true),
+        ("subject = 'other words', progress = progress - 'facts_1'", false),
+    ] {
+        rig.sql("DELETE FROM walpost.history; INSERT INTO walpost.history TABLE whole");
+        rig.sql(&format!("UPDATE walpost.history SET {change}"));
+        let preview = call(&rig, "replay --since 1h");
+        assert_eq!(preview.log.contains("may have been pruned"), is_known, "{change}: {}", preview.log);
+    }
+}
+
+#[test]
 #[ignore = "slow: starts many processes or waits for timers"]
 fn works_without_the_table_and_sums_up_retention() {
     let (mut rig, _) = events_rig("history_missing");

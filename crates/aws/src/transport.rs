@@ -19,6 +19,7 @@ use entry::Entry;
 use options::{Options, Service};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::util::options::OptionError;
 use walpost_http::{Client, Uri};
@@ -105,7 +106,7 @@ impl Aws {
         for target in targets {
             // The check of the target reports a failure.
             if let Ok(Subscribers::Absent(error)) = self.api.subscribers(target.clone()).await {
-                findings.push(Finding::of(Severity::Error, target, error.message));
+                findings.push(Finding::of(Severity::Error, Subject::other(target), error.message));
             }
         }
         findings
@@ -149,7 +150,11 @@ impl Connection for Aws {
             let mut findings = vec![untested("sink", "only an event can test the permission to send", "")];
             if !options.is_fifo {
                 let warning = "it is not FIFO, so consumers can receive a key's events out of order";
-                findings.push(unsafe_setting(&options.address(), warning, "use one whose name ends with .fifo"));
+                findings.push(unsafe_setting(
+                    Subject::other(options.address()),
+                    warning,
+                    "use one whose name ends with .fifo",
+                ));
             }
             if self.endpoint.scheme_str() == Some("http") && !self.endpoint.host().is_some_and(is_loopback) {
                 findings.push(unsafe_setting("sink", "events travel unencrypted", "use https"));

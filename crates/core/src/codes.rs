@@ -113,6 +113,11 @@ impl Code {
         find(self.0).unwrap_or_else(|| unreachable!("only the table creates codes"))
     }
 
+    /// Returns the number of its row. The table starts with the codes that concern the whole relay.
+    pub(crate) fn position(self) -> usize {
+        entries().take_while(|entry| entry.code != self).count()
+    }
+
     /// Returns whether the relay shows it as a finding for as long as its cause lasts.
     #[must_use]
     pub fn is_lasting(self) -> bool {

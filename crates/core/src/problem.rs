@@ -6,15 +6,18 @@
 pub mod finding;
 pub mod hint;
 pub mod lasting;
+pub mod list;
 pub mod logged;
 mod macros;
 mod stored;
+pub mod subject;
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::{fmt, io};
 
 use self::hint::Hint;
+use self::subject::Subject;
 use crate::codes::{self, Code};
 
 /// What failed, why, and what to do next.
@@ -22,8 +25,8 @@ use crate::codes::{self, Code};
 pub struct Problem {
     /// The stable code.
     pub code: Code,
-    /// The affected object, as the configuration, the server or the broker names it. It may be empty.
-    pub subject: String,
+    /// The affected object, as the configuration, the server or the broker names it.
+    pub subject: Subject,
     /// What failed.
     pub what: String,
     /// Why it failed.
@@ -46,14 +49,14 @@ pub enum Reason {
 impl Problem {
     /// Creates a problem without a subject, a cause or a hint.
     pub fn new(code: Code, what: impl Into<String>) -> Self {
-        Self { code, subject: String::new(), what: what.into(), cause: None, hint: Hint::default(), topic: None }
+        Self { code, subject: Subject::Relay, what: what.into(), cause: None, hint: Hint::default(), topic: None }
     }
 
     /// Names the affected object, in front of any part of it that is named already.
     #[must_use]
-    pub fn about(self, subject: impl Into<String>) -> Self {
+    pub fn about(self, subject: impl Into<Subject>) -> Self {
         let outer = subject.into();
-        if outer.is_empty() { self } else { Self { what: self.summary(), subject: outer, ..self } }
+        if outer.is_relay() { self } else { Self { what: self.summary(), subject: outer, ..self } }
     }
 
     /// Says which topic it is about.
@@ -137,13 +140,13 @@ impl Problem {
     /// Returns whether both are the same problem. The numbers in a message can change while the problem stays.
     #[must_use]
     pub fn is_same_problem(&self, other: &Self) -> bool {
-        self.code == other.code && self.subject == other.subject
+        self.code == other.code && self.subject.is_same(&other.subject)
     }
 
     /// Returns the subject and what failed.
     #[must_use]
     pub fn summary(&self) -> String {
-        let names_subject = self.subject.is_empty() || self.what.starts_with(&format!("{} ", self.subject));
+        let names_subject = self.subject.is_relay() || self.what.starts_with(&format!("{} ", self.subject));
         if names_subject { self.what.clone() } else { format!("{}: {}", self.subject, self.what) }
     }
 

@@ -16,6 +16,7 @@ use super::text::{has_reference, is_quoted, is_secret, literal};
 use super::version::Version;
 use super::{database, destination, insert_header, managed, messages, variables};
 use crate::options::{self, CONNECTOR, Entry, PRODUCER, SERVER, Support, WORKER};
+use walpost_core::codes;
 use walpost_sink::Kind;
 
 const CONNECTOR_CLASSES: [&str; 3] =
@@ -99,6 +100,10 @@ pub fn import_for(
              tables"
                 .to_owned(),
         );
+    }
+    if routings.iter().filter_map(|routing| routing.section.get(router::PLACEMENT)).any(encoding::has_envelope) {
+        draft.comment("The consumers expect Debezium's envelope.");
+        draft.raw("accepted_warnings", &format!("[{:?}]", codes::ENVELOPE_CHANGES_PAYLOAD.name()));
     }
     database::source(&mut options, &mut draft);
     let is_given = !everything.worker_files.is_empty() || connector.runtime == Runtime::Server;

@@ -46,6 +46,11 @@ struct Import<'a> {
     draft: &'a mut Draft,
 }
 
+/// Returns whether a router's additional placements put a column into an envelope.
+pub(crate) fn has_envelope(placements: &str) -> bool {
+    placements.split(',').any(|entry| entry.split(':').nth(1).is_some_and(|to| is_word(to, "envelope")))
+}
+
 impl Encoding {
     /// Returns the column of the event's type, if the router's options name one that differs from the default.
     pub(crate) fn type_column<'a>(&self, router: &'a Section) -> Option<&'a str> {
@@ -133,8 +138,7 @@ impl Import<'_> {
             if options.get(&name("type")) != Some(EVENT_ROUTER) {
                 continue;
             }
-            let mut placements = options.get(&name(PLACEMENT)).unwrap_or_default().split(',');
-            if placements.any(|entry| entry.split(':').nth(1).is_some_and(|to| is_word(to, "envelope"))) {
+            if has_envelope(options.get(&name(PLACEMENT)).unwrap_or_default()) {
                 let why = "the value is an envelope, which walpost encodes only as JSON. In [outbox.connect], set \
                            value.converter to JsonConverter and value.converter.schemas.enable to false.";
                 self.undecided.block(&name(PLACEMENT), options.get(&name(PLACEMENT)).unwrap_or_default(), why);

@@ -19,11 +19,12 @@ use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::util::topic_name;
 
 use crate::client::context::{Context, MISADVERTISED, NEVER_ANSWERED};
-use crate::client::topic_configs::{alter_command, subject_of, value_of};
+use crate::client::topic_configs::{alter_command, value_of};
 use crate::client::{Client, creation_problem, release, topic_configs};
 use crate::producer::is_legal_topic;
 use crate::producer::partition_counts::fetch_count;
@@ -234,7 +235,7 @@ fn unreachable(settings: &Settings, context: &Context) -> Finding {
 
 /// Describes a topic, or returns the reason why it is unusable.
 fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Instant) -> Result<Existing, Finding> {
-    let subject = subject_of(topic);
+    let subject = Subject::topic(topic);
     if !is_legal_topic(topic) {
         return Err(Finding::error(
             codes::TOPIC_NAME_INVALID,
@@ -266,7 +267,7 @@ fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Inst
     }
 }
 
-fn topic_error(settings: &Settings, subject: &str, topic: &str, brokers: usize, error: RDKafkaRespErr) -> Finding {
+fn topic_error(settings: &Settings, subject: &Subject, topic: &str, brokers: usize, error: RDKafkaRespErr) -> Finding {
     match Code::from(error) {
         Code::UnknownTopicOrPartition | Code::UnknownTopic => missing(settings, subject, topic, brokers),
         Code::TopicAuthorizationFailed => Finding::error(
@@ -282,7 +283,7 @@ fn topic_error(settings: &Settings, subject: &str, topic: &str, brokers: usize, 
     }
 }
 
-fn missing(settings: &Settings, subject: &str, topic: &str, brokers: usize) -> Finding {
+fn missing(settings: &Settings, subject: &Subject, topic: &str, brokers: usize) -> Finding {
     let create = format!(
         "{} --replication-factor {}",
         crate::create_command(&settings.servers_argument(), topic),
@@ -322,7 +323,7 @@ fn transaction_latency(topics: &[Existing]) -> Option<Finding> {
 fn single_replica(topic: &str, replicas: usize) -> Option<Finding> {
     let message = "the topic has a single replica: one disk failure loses its records";
     let remedy = "raise its replication factor with kafka-reassign-partitions.sh";
-    (replicas == 1).then(|| Finding::warning(codes::TOPIC_SINGLE_REPLICA, subject_of(topic), message, remedy))
+    (replicas == 1).then(|| Finding::warning(codes::TOPIC_SINGLE_REPLICA, Subject::topic(topic), message, remedy))
 }
 
 /// Checks the topics' configuration. An unreadable configuration is only a note.
@@ -332,7 +333,7 @@ async fn check_configs(settings: &Settings, topics: &[Existing], deadline: Insta
     }
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     let Some(described) = topic_configs::describe(settings, &names, remaining(deadline)).await else {
-        return vec![config_unreadable("topics")];
+        return vec![config_unreadable(&"topics".into())];
     };
     described.iter().flat_map(|config| check_resource(settings, config, topics)).collect()
 }
@@ -342,7 +343,7 @@ fn check_resource(settings: &Settings, config: &ConfigResource, topics: &[Existi
         return Vec::new();
     };
     if config.entries.is_empty() {
-        return vec![config_unreadable(&subject_of(topic))];
+        return vec![config_unreadable(&Subject::topic(topic))];
     }
     let value = |name: &str| value_of(config, name);
     let mut findings = check_topic_config(settings, topic, &value);
@@ -352,7 +353,7 @@ fn check_resource(settings: &Settings, config: &ConfigResource, topics: &[Existi
     findings
 }
 
-fn config_unreadable(subject: &str) -> Finding {
+fn config_unreadable(subject: &Subject) -> Finding {
     let remedy = "to enable this check, grant the principal DescribeConfigs on the topic with kafka-acls.sh";
     Finding::note(
         codes::TOPIC_SETTINGS_UNREADABLE,
@@ -364,7 +365,7 @@ fn config_unreadable(subject: &str) -> Finding {
 
 /// Returns the findings for one topic's configuration. `value` looks up a setting by name.
 fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<String>) -> Vec<Finding> {
-    let subject = subject_of(topic);
+    let subject = Subject::topic(topic);
     let alter = |change: &str| Hint::default().shell(alter_command(settings, topic, change));
     let mut findings = Vec::new();
     if value("min.insync.replicas").as_deref() == Some("1") {
@@ -414,7 +415,7 @@ fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> 
 
 /// Compares the topic's `max.message.bytes` with the producer's limits.
 fn check_size_limits(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<String>) -> Vec<Finding> {
-    let subject = subject_of(topic);
+    let subject = Subject::topic(topic);
     let alter = |change: &str| Hint::default().shell(alter_command(settings, topic, change));
     let mut findings = Vec::new();
     let largest = value("max.message.bytes").as_deref().and_then(number);
@@ -455,7 +456,7 @@ fn number(text: &str) -> Option<u64> {
 
 /// Checks the topic's timestamp limits. A record's timestamp is the commit time unless a column is configured.
 fn check_timestamp_limits(
-    subject: &str,
+    subject: &Subject,
     value: &dyn Fn(&str) -> Option<String>,
     alter: &dyn Fn(&str) -> Hint,
 ) -> Vec<Finding> {
@@ -531,8 +532,8 @@ mod tests {
         ] {
             let findings = found(name, value);
             assert_eq!(findings.len(), 1, "{name}");
-            assert_eq!(findings[0].severity, severity, "{name}");
-            assert_eq!(findings[0].subject, "topic \"orders\"");
+            assert_eq!(findings[0].severity(), severity, "{name}");
+            assert_eq!(findings[0].subject, Subject::topic("orders"));
             assert!(!findings[0].hint.is_empty(), "{name}");
         }
         let both = found("max.message.bytes", "999999");

@@ -15,6 +15,7 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::util::topic_name;
 
@@ -185,7 +186,7 @@ pub(crate) fn grant_command(servers: &str, topic: &str) -> String {
 /// Reports problems with the topic, including settings that weaken the delivery guarantees. The health of the brokers
 /// themselves is left to [`findings`](crate::check::findings).
 pub(crate) async fn check(settings: &Settings, topic: &str, spec: &TopicSpec) -> Vec<Finding> {
-    let subject = format!("topic \"{topic}\"");
+    let subject = Subject::topic(topic);
     if !is_legal_topic(topic) {
         return vec![Finding::error(
             codes::TOPIC_NAME_INVALID,
@@ -246,7 +247,7 @@ async fn check_settings(settings: &Settings, topic: &str, spec: &TopicSpec, repl
     let Ok(admin) = admin(settings) else { return Vec::new() };
     let found = describe(&admin, None, topic, Instant::now() + ADMIN_TIMEOUT).await;
     tokio::task::spawn_blocking(move || drop(admin));
-    let subject = format!("topic \"{topic}\"");
+    let subject = Subject::topic(topic);
     let Some(config) = found else {
         let remedy = "grant the user DescribeConfigs on the topic with kafka-acls.sh";
         return vec![Finding::note(
@@ -277,7 +278,7 @@ fn add_replicas_remedy(servers: &str, topic: &str, then: Hint) -> Hint {
 }
 
 fn settings_findings(
-    subject: &str,
+    subject: &Subject,
     servers: &str,
     topic: &str,
     spec: &TopicSpec,
@@ -382,8 +383,8 @@ mod tests {
             ("max.message.bytes", "many", None),
         ] {
             let lookup = |property: &str| (property == name).then(|| value.to_owned());
-            let found = settings_findings("topic \"c\"", "kafka:9092", "c", &TOPIC_SPEC, 3, &lookup);
-            assert_eq!(found.first().map(|finding| finding.severity), severity, "{name}={value}");
+            let found = settings_findings(&Subject::topic("c"), "kafka:9092", "c", &TOPIC_SPEC, 3, &lookup);
+            assert_eq!(found.first().map(|finding| finding.severity()), severity, "{name}={value}");
             assert!(
                 found.iter().all(|finding| finding.hint.to_string().contains("--entity-name c --add-config")),
                 "{found:?}"
@@ -395,9 +396,9 @@ mod tests {
     fn advises_adding_replicas_before_raising_min_insync_replicas() {
         for min_insync in ["1", "2"] {
             let lookup = |property: &str| (property == "min.insync.replicas").then(|| min_insync.to_owned());
-            let found = settings_findings("topic \"c\"", "kafka:9092", "c", &TOPIC_SPEC, 1, &lookup);
+            let found = settings_findings(&Subject::topic("c"), "kafka:9092", "c", &TOPIC_SPEC, 1, &lookup);
             let [finding] = found.as_slice() else { panic!("{found:?}") };
-            assert_eq!(finding.severity, Severity::Warning);
+            assert_eq!(finding.severity(), Severity::Warning);
             let hint = finding.hint.to_string();
             let (reassign, alter) = hint.split_once("; then ").unwrap();
             assert!(

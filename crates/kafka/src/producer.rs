@@ -43,6 +43,7 @@ use walpost_core::codes;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket, Window};
 use walpost_core::problem::Problem;
+use walpost_core::problem::subject::Subject;
 use walpost_core::record::Record;
 
 use crate::client::classify::Undelivered;
@@ -105,7 +106,7 @@ pub struct Producer {
     /// When a stalled partition was last logged.
     stall_logged_at: Option<Instant>,
     /// The subject of the finding about that partition, until its stall ends.
-    stalled_topic: Option<String>,
+    stalled_topic: Option<Subject>,
     probe: Box<Probe>,
     watchdog: Option<watchdog::Watchdog>,
     reload: Box<Reload>,

@@ -2,6 +2,7 @@
 
 pub mod destination;
 pub mod dropped;
+pub mod earlier;
 pub mod erased;
 pub mod history;
 pub mod horizon;

@@ -9,6 +9,7 @@ use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::time::Moment;
 
@@ -28,7 +29,7 @@ pub const SHORT_RETENTION_SECONDS: u64 = 86_400;
 
 /// Returns the warning about a setting that can lose, reorder or expose events.
 #[must_use]
-pub fn unsafe_setting(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
+pub fn unsafe_setting(subject: impl Into<Subject>, message: &str, remedy: impl Into<Hint>) -> Finding {
     Finding::warning(codes::DESTINATION_UNSAFE, subject, message, remedy)
 }
 
@@ -47,19 +48,19 @@ pub fn is_older(version: &str, oldest: [u32; 2]) -> bool {
 
 /// Returns the note about something that could not be checked.
 #[must_use]
-pub fn untested(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
+pub fn untested(subject: impl Into<Subject>, message: &str, remedy: impl Into<Hint>) -> Finding {
     Finding::note(codes::DESTINATION_UNTESTED, subject, message, remedy)
 }
 
 /// Returns the error about a topic that the destination would not take.
 #[must_use]
-pub fn closed_route(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
+pub fn closed_route(subject: impl Into<Subject>, message: &str, remedy: impl Into<Hint>) -> Finding {
     Finding::error(codes::DESTINATION_ROUTE_CLOSED, subject, message, remedy)
 }
 
 /// Returns the error about a destination that takes no messages in its current state.
 #[must_use]
-pub fn blocked(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
+pub fn blocked(subject: impl Into<Subject>, message: &str, remedy: impl Into<Hint>) -> Finding {
     Finding::error(codes::DESTINATION_FAILED, subject, message, remedy)
 }
 
@@ -121,7 +122,9 @@ impl Audit {
 }
 
 fn report_unsafe_setting(finding: Finding, logged: &mut BTreeSet<String>) {
-    if finding.code != codes::DESTINATION_UNSAFE || finding.severity == Severity::Note || lasting::is_accepted(&finding)
+    if finding.code != codes::DESTINATION_UNSAFE
+        || finding.severity() == Severity::Note
+        || lasting::is_accepted(&finding)
     {
         return;
     }

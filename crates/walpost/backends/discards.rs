@@ -1,6 +1,6 @@
 //! Remembers the events that a topic without subscribers may have discarded, until they are replayed or given up.
 //!
-//! Each loss is an unfinished entry of `walpost.history`, so the form of its subject is part of that table's format.
+//! Each loss is an unfinished entry of `walpost.history`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,12 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::subject::Subject;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
 use walpost_postgres::objects::RelayTable;
+use walpost_postgres::own_records::history::facts::Facts;
 use walpost_postgres::own_records::history::{self, Start};
 use walpost_sink::{Discarded, EXEMPT_KEY, RecordLoss};
 
@@ -23,9 +25,6 @@ use crate::hint::quoted;
 use crate::telemetry::findings::is_raised;
 
 const OPERATION: &str = "discarded events";
-
-/// Separates the topic from the time in an entry's subject.
-const SINCE: &str = ", since ";
 
 /// A row's time precedes its commit by the length of its transaction.
 const MARGIN: Duration = Duration::from_mins(5);
@@ -43,15 +42,6 @@ pub(crate) struct Loss {
 }
 
 impl Loss {
-    fn subject(&self) -> String {
-        format!("{}{SINCE}{}", self.topic, self.since.to_rfc3339())
-    }
-
-    fn parse(subject: &str) -> Option<Self> {
-        let (topic, since) = subject.split_once(SINCE)?;
-        Some(Self { topic: topic.to_owned(), since: Timestamp::from_rfc3339(since)? })
-    }
-
     fn finding(&self) -> Finding {
         let topic = quoted(&self.topic);
         let message = "it has lost its last subscriber, and may have discarded events that it had acknowledged";
@@ -59,7 +49,7 @@ impl Loss {
             .walpost(format!("replay --topic {topic} --since {} --yes", self.since.to_rfc3339()))
             .text(". To accept the loss, run: ")
             .walpost(format!("init --accept-discarded {topic}"));
-        Finding::error(codes::DESTINATION_DISCARDS, format!("topic {}", self.topic), message, hint)
+        Finding::error(codes::DESTINATION_DISCARDS, Subject::other(format!("topic {}", self.topic)), message, hint)
     }
 }
 
@@ -99,10 +89,12 @@ async fn store(settings: &Settings, loss: &Loss, events: u64) -> Result<bool, Po
     let start = Start {
         relay: settings.name(),
         operation: OPERATION,
-        subject: &loss.subject(),
+        // An instance of 0.8.0 reads the loss from this text.
+        subject: &format!("{}, since {}", loss.topic, loss.since.to_rfc3339()),
         note: None,
         operator: "walpost",
         pruned_before: None,
+        facts: Some(&Facts::Discarded { topic: loss.topic.clone(), since: loss.since.postgres_micros() }),
     };
     let id = history::begin(&sql, start).await?;
     history::update(&sql, id, events, None, false).await?;
@@ -118,8 +110,10 @@ pub(crate) async fn open(sql: &Session, settings: &Settings) -> Result<Vec<(i64,
     }
     let mut losses = Vec::new();
     for entry in history::with_events(sql, settings.name(), &[OPERATION], None, MAX_ENTRIES).await? {
-        if entry.finished_at.is_none() {
-            losses.extend(Loss::parse(&entry.subject).map(|loss| (entry.id, loss)));
+        if let Some(Facts::Discarded { topic, since }) = entry.facts
+            && entry.finished_at.is_none()
+        {
+            losses.push((entry.id, Loss { topic, since: Timestamp::from_postgres_micros(since) }));
         }
     }
     losses.sort_by_key(|(_, loss)| loss.since);
@@ -148,17 +142,4 @@ pub(crate) async fn close(settings: &Settings, losses: &[(i64, Loss)]) -> Result
         history::end(&sql, *id, true).await?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reads_the_stored_subject() {
-        let since = Timestamp::from_unix_micros(1_769_860_800_123_000).unwrap();
-        let loss = Loss { topic: "outbox.event.order".to_owned(), since };
-        assert_eq!(Loss::parse("outbox.event.order, since 2026-01-31T12:00:00.123000Z"), Some(loss.clone()));
-        assert_eq!(Loss::parse(&loss.subject()), Some(loss));
-    }
 }

@@ -7,7 +7,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::startup::{Expected, ServerState};
-use walpost_postgres::admin::inspect::{OutboxSubject, Subject};
+use walpost_postgres::admin::inspect::{OutboxSubject, RelaySubject};
 use walpost_postgres::checkpoint::{FileStore, PostgresStore, SlotStore, Store};
 
 use crate::backends::checkpoint::AnyStore;
@@ -80,17 +80,17 @@ pub(crate) fn checkpoint_at(
 
 /// Returns the objects that the preflight checks.
 #[must_use]
-pub(crate) fn subject(settings: &Settings) -> Subject {
+pub(crate) fn subject(settings: &Settings) -> RelaySubject {
     subject_of(settings, settings.outboxes().iter())
 }
 
 /// Like [`subject`], for some of the outboxes.
-pub(crate) fn subject_of<'a>(settings: &Settings, outboxes: impl IntoIterator<Item = &'a Outbox>) -> Subject {
+pub(crate) fn subject_of<'a>(settings: &Settings, outboxes: impl IntoIterator<Item = &'a Outbox>) -> RelaySubject {
     let outbox = |outbox: &Outbox| OutboxSubject {
         table: outbox.table.clone(),
         columns: outbox.router.required_columns().into_iter().map(str::to_owned).collect(),
     };
-    Subject {
+    RelaySubject {
         slot: settings.slot().clone(),
         publications: settings.source().publications().to_vec(),
         outboxes: outboxes.into_iter().map(outbox).collect(),

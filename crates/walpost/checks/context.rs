@@ -207,7 +207,7 @@ impl Context {
     fn is_checked(&self, table: &TableName) -> bool {
         let Some(findings) = &self.rechecked else { return true };
         let name = table.to_string();
-        findings.iter().any(|finding| finding.subject.contains(&name) || finding.what.contains(&name))
+        findings.iter().any(|finding| finding.subject.to_string().contains(&name) || finding.what.contains(&name))
     }
 
     /// Returns the publications, as far as they concern the outboxes that name a table.

@@ -6,6 +6,7 @@ use walpost_core::codes;
 use walpost_core::fill::{self, CommitTimes, Effect, Facts, TableFacts};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::standby::{self, AbsentStandby, Server, SlotCopy};
@@ -135,7 +136,9 @@ async fn try_forecast(context: &Context) -> Checked {
         };
         return Ok(vec![Finding::of(Severity::Note, "failover", outcome)]);
     }
-    let note = |(outcome, hosts): (Problem, Vec<String>)| Finding::of(Severity::Note, hosts.join(","), outcome);
+    let note = |(outcome, hosts): (Problem, Vec<String>)| {
+        Finding::of(Severity::Note, Subject::other(hosts.join(",")), outcome)
+    };
     Ok(outcomes.into_iter().map(note).collect())
 }
 

@@ -6,6 +6,7 @@ use tokio::time::sleep;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::blockers::{self, Blocked, Blocker};
@@ -70,7 +71,7 @@ fn lock_finding(severity: Severity, blocker: &Blocker, effect: &str) -> Finding 
         }
     };
     let hint = lock_wait::hint(blocker.pid);
-    Finding::new(severity, codes::WAITING_FOR_LOCK, &blocker.table, message, hint)
+    Finding::new(severity, codes::WAITING_FOR_LOCK, Subject::other(&blocker.table), message, hint)
 }
 
 /// Reports a `CONNECTION LIMIT` that is too low for one instance.

@@ -2,6 +2,7 @@
 
 use walpost_core::codes::{self, Code};
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::admin::sessions::Observer;
 
 use crate::config::Settings;
@@ -53,6 +54,6 @@ pub(crate) fn blind(observer: &Observer, hidden: &str) -> Finding {
     Finding::error(codes::STATUS_LIMITED, subject(observer), message, hint)
 }
 
-fn subject(observer: &Observer) -> String {
-    format!("role \"{}\"", observer.role)
+fn subject(observer: &Observer) -> Subject {
+    Subject::Role(observer.role.as_str().into())
 }

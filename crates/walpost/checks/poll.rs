@@ -7,6 +7,7 @@ use walpost_core::delivery::throttle::RateLimit;
 use walpost_core::poll::BUCKETS;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::wal::startup::SlotState;
 use walpost_postgres::admin::inspect;
@@ -74,7 +75,7 @@ pub(super) async fn instances(context: &Context) -> Checked {
         findings.push(Finding::of(Severity::Error, subject(polled), polled::conflict_problem(&conflict)));
     }
     let differences = polled.differences(sql, &table).await?.into_iter().map(|(_, finding)| finding);
-    let mut difference = differences.max_by_key(|finding| finding.severity);
+    let mut difference = differences.max_by_key(|finding| finding.severity());
     if difference.is_some()
         && context.user != User::Start
         && context.summary().await?.is_some_and(|summary| summary.instances.len() == 1)
@@ -124,7 +125,7 @@ pub(super) async fn retrying_rows(context: &Context) -> Checked {
     }
     let polled = context.polled()?;
     let outbox = subject(polled);
-    let retrying = |subject: String| {
+    let retrying = |subject: Subject| {
         let message = "the relay is retrying events that it cannot publish yet";
         Finding::error(codes::POLL_ROWS_RETRYING, subject, message, list_hint())
     };
@@ -134,10 +135,10 @@ pub(super) async fn retrying_rows(context: &Context) -> Checked {
     let mut findings: Vec<Finding> = Vec::new();
     for reason in reasons {
         let cause = closed_route::with_command(polled.settings, polled.retry_problem(&reason));
-        let mut subject = reason.route.map_or_else(|| outbox.clone(), |route| format!("{outbox}, route {route:?}"));
-        while findings.iter().any(|finding| finding.subject == subject) {
-            subject += " (also)";
-        }
+        let subject = match reason.route {
+            Some(route) => Subject::in_outbox(&polled.outbox.table, format!("route {route:?}")),
+            None => outbox.clone(),
+        };
         findings.push(closed_route::explain(retrying(subject), &cause, "the events then go out by themselves"));
     }
     Ok(findings)
@@ -196,6 +197,6 @@ fn list_hint() -> Hint {
     Hint::new("to see the events, run: ").walpost("dlq list")
 }
 
-fn subject(polled: Polled<'_>) -> String {
-    format!("outbox {}", polled.outbox.table)
+fn subject(polled: Polled<'_>) -> Subject {
+    Subject::outbox(&polled.outbox.table)
 }

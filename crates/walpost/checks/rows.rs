@@ -6,6 +6,7 @@ use walpost_core::dlq::OnBadRow;
 use walpost_core::fill::Deleted;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::severity::Severity;
 use walpost_postgres::Error as PostgresError;
@@ -31,11 +32,9 @@ pub(super) async fn trial(context: &Context) -> Checked {
     let has_stopped = findings.iter().any(would_fail) && may_have_stopped_at_a_row(context).await?;
     if has_stopped {
         for finding in findings.iter_mut().filter(|finding| would_fail(finding)) {
-            finding.severity = Severity::Error;
-            finding.hint = Hint::new(
-                "the relay exits at such a row unless it has passed it; skip its transaction, or change \
-                 dead_letter.on_bad_row",
-            );
+            let hint = "the relay exits at such a row unless it has passed it; skip its transaction, or change \
+                        dead_letter.on_bad_row";
+            *finding = Finding::of(Severity::Error, "", &*finding).hint(hint);
         }
     } else if context.user == User::Status {
         let have_failed = !context.configured.is_polling() && context.dlq().await?.open() > 1;
@@ -50,7 +49,7 @@ pub(super) async fn trial(context: &Context) -> Checked {
 /// Routes the rows that the table already has at the end of a setup.
 pub(super) async fn existing_rows(context: &Context) -> Checked {
     let mut findings = context.trial().await.findings.clone();
-    findings.retain(|finding| finding.severity != Severity::Note || finding.code != codes::ROWS_NOT_TRIED);
+    findings.retain(|finding| finding.severity() != Severity::Note || finding.code != codes::ROWS_NOT_TRIED);
     Ok(findings)
 }
 
@@ -84,12 +83,7 @@ pub(super) async fn event_times(context: &Context) -> Checked {
         );
         let hint = format!("set time_column = {insert_time:?} in [[outbox]], or {event_time:?} if you mean that");
         let section = context.configured.pattern_of(&outbox.table).unwrap_or(outbox);
-        findings.push(Finding::warning(
-            codes::TIME_COLUMN_AMBIGUOUS,
-            format!("outbox {}", section.table),
-            message,
-            hint,
-        ));
+        findings.push(Finding::warning(codes::TIME_COLUMN_AMBIGUOUS, Subject::outbox(&section.table), message, hint));
     }
     findings.dedup();
     Ok(findings)
@@ -110,7 +104,7 @@ pub(super) async fn redactions(context: &Context) -> Checked {
 pub(super) async fn filters(context: &Context) -> Checked {
     let mut findings = Vec::new();
     for outbox in context.configured.outboxes().iter() {
-        let subject = format!("outbox {}", outbox.table);
+        let subject = Subject::outbox(&outbox.table);
         for filter in &outbox.router.mapping().filters {
             let sql = context.sql().await?;
             let name = &filter.name;
@@ -178,7 +172,7 @@ pub(super) async fn deletes(context: &Context) -> Checked {
         findings.push(Finding::new(
             severity,
             codes::OUTBOX_ROWS_DELETED,
-            format!("outbox {}", outbox.table),
+            Subject::outbox(&outbox.table),
             message,
             remedy,
         ));
@@ -226,7 +220,12 @@ pub(super) async fn asynchronous_writers(context: &Context) -> Checked {
             };
             let message = format!("it may insert into {} with synchronous_commit = off, so {effect}", outbox.table);
             let hint = Hint::new("in transactions that write an event, run: ").sql("SET LOCAL synchronous_commit = on");
-            findings.push(Finding::warning(codes::SYNCHRONOUS_COMMIT_OFF, format!("role \"{role}\""), message, hint));
+            findings.push(Finding::warning(
+                codes::SYNCHRONOUS_COMMIT_OFF,
+                Subject::Role(role.as_str().into()),
+                message,
+                hint,
+            ));
         }
     }
     Ok(findings)

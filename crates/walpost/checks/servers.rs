@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use walpost_core::codes;
 use walpost_core::codes::Code;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::Target;
 use walpost_core::severity::Severity;
 use walpost_postgres::admin::functions::denied_functions;
@@ -181,11 +182,11 @@ pub(super) async fn registries(context: &Context) -> Checked {
     Ok(findings)
 }
 
-/// Warns about Debezium's envelope, unless the file is meant to copy a connector.
+/// Warns about Debezium's envelope. An imported file accepts this warning.
 pub(super) async fn envelopes(context: &Context) -> Checked {
     let settings = &context.configured;
     let mut findings = Vec::new();
-    for outbox in settings.all_outboxes().iter().filter(|_| !settings.is_imported) {
+    for outbox in settings.all_outboxes().iter() {
         let mapping = outbox.router.mapping();
         if mapping.placements.iter().all(|placed| !matches!(placed.target, Target::Envelope(_))) {
             continue;
@@ -197,12 +198,7 @@ pub(super) async fn envelopes(context: &Context) -> Checked {
         };
         let hint =
             "unless the consumers expect Debezium's records, use [outbox.body]; see `walpost man --read records`";
-        findings.push(Finding::warning(
-            codes::ENVELOPE_CHANGES_PAYLOAD,
-            format!("outbox {}", outbox.table),
-            message,
-            hint,
-        ));
+        findings.push(Finding::warning(codes::ENVELOPE_CHANGES_PAYLOAD, Subject::outbox(&outbox.table), message, hint));
     }
     Ok(findings)
 }

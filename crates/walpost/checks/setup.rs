@@ -3,6 +3,7 @@
 use walpost_core::codes::Code;
 use walpost_core::position::Checkpoint;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
@@ -80,7 +81,7 @@ pub(super) async fn merge_missing(context: &Context, findings: &mut Vec<Finding>
     codes.retain(|code| *code != kept);
     findings.retain(|finding| !codes.contains(&finding.code));
     if is_topic_missing(context).await? {
-        findings.retain(|finding| finding.subject != "checkpoint.store");
+        findings.retain(|finding| finding.subject != Subject::Key("checkpoint.store"));
     }
     let mut others: Vec<&str> =
         missing.iter().filter(|step| step.object.missing_code() != Some(kept)).filter_map(name_of).collect();

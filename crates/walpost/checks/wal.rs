@@ -92,7 +92,7 @@ pub(super) async fn preflight_advice(context: &Context) -> Checked {
     // The guard limits the WAL too.
     if settings.guard().max.is_some() {
         for finding in findings.iter_mut().filter(|finding| finding.code == codes::WAL_RETENTION_UNLIMITED) {
-            finding.severity = Severity::Note;
+            *finding = finding.clone().at_most(Severity::Note);
         }
     }
     Ok(findings)

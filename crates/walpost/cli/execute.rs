@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::time::Duration;
 use walpost_core::problem::lasting;
+use walpost_core::problem::subject::Subject;
 
 use walpost_core::problem::finding::Finding;
 use walpost_core::severity::Severity;
@@ -139,7 +140,7 @@ fn log_warning(path: &Path, warning: &config::finding::KeyFinding) -> Finding {
     let problem = &warning.problem;
     let location = warning.location();
     tracing::warn!(code = problem.code.name(), config = %label(path), "{location}{}", problem.without_code());
-    Finding::of(Severity::Note, &warning.key, problem)
+    Finding::of(Severity::Note, Subject::other(&warning.key), problem)
 }
 
 /// How long the process waits for blocking tasks before it exits.

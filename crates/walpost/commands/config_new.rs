@@ -257,7 +257,7 @@ async fn try_rows(sql: &sql::Session, text: &str) {
         Ok(trial::Trial { findings, .. }) => {
             for finding in findings {
                 // The command has still succeeded, because the file is written.
-                let label = if finding.severity == Severity::Note { "note" } else { "warning" };
+                let label = if finding.severity() == Severity::Note { "note" } else { "warning" };
                 crate::output::error_problem(&crate::output::ProblemLines::new(label, finding));
             }
         }

@@ -5,6 +5,7 @@ use std::path::Path;
 use serde::Serialize;
 
 use walpost_core::problem::Problem;
+use walpost_core::problem::subject::Subject;
 use walpost_events::contract::{Contracts, FileProblem, Files, SAMPLES};
 
 use super::dlq::printable_problem;
@@ -61,7 +62,7 @@ fn compile_released(directory: &Path) -> Result<Contracts, CommandError> {
 
 fn located(directory: &Path, problem: &FileProblem) -> Problem {
     let path = directory.join(&problem.file);
-    printable_problem(problem.problem.clone().about(path.display().to_string()))
+    printable_problem(problem.problem.clone().about(Subject::other(path.display())))
 }
 
 fn print(directory: &Path, problem: &FileProblem, is_json: bool) {

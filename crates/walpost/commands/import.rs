@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 pub(crate) use offsets::Offsets;
 use walpost_core::codes;
 use walpost_core::problem::Problem;
+use walpost_core::problem::subject::Subject;
 
 use super::Outcome;
 use crate::config::{self, Process, Settings};
@@ -67,7 +68,7 @@ pub(crate) async fn import(import: Import, purpose: Purpose) -> Outcome {
             Err(reason) => {
                 let what = format!("skipping connector {:?}", connector.name);
                 let skipped = Problem::new(codes::IMPORT_CONNECTOR_SKIPPED, what).cause(reason);
-                output::error_line(skipped.about(&connector.file).to_line());
+                output::error_line(skipped.about(Subject::other(&connector.file)).to_line());
             }
         }
     }
@@ -143,7 +144,7 @@ fn read(files: &[PathBuf]) -> Result<InputFiles, CommandError> {
     let mut everything = InputFiles::default();
     for path in files {
         let name = input::shown(path);
-        let refused = |problem: Problem| CommandError::new(Exit::Configuration, problem.about(&name));
+        let refused = |problem: Problem| CommandError::new(Exit::Configuration, problem.about(Subject::other(&name)));
         let text = input::read_argument(path, MAX_FILE_BYTES)
             .map_err(|error| refused(invalid("cannot read the file".to_owned()).caused_by(&error)))?;
         everything.read(&name, &text).map_err(|reason| refused(invalid(reason)))?;

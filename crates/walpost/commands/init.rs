@@ -305,7 +305,7 @@ async fn finish(settings: &Settings, undecided: Option<&Finding>) -> Result<(), 
     }
     let Report { findings, failure } = checks::run(&context, Server::Postgres).await;
     for severity in [Severity::Warning, Severity::Note] {
-        let of_severity = Vec::from_iter(findings.iter().filter(|finding| finding.severity == severity).cloned());
+        let of_severity = Vec::from_iter(findings.iter().filter(|finding| finding.severity() == severity).cloned());
         problems::print(&of_severity, report::label(severity), output::report_problem);
     }
     refuse_errors(&findings)?;

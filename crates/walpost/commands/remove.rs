@@ -12,6 +12,8 @@ use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::removal::Removal;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::sql;
+use walpost_postgres::own_records::history::Start;
+use walpost_postgres::own_records::history::facts::Facts;
 use walpost_postgres::retention::other_relays::has_live_pollers;
 use walpost_postgres::set_up::removal::{Installed, Uninstallation};
 use walpost_postgres::set_up::script;
@@ -92,9 +94,9 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
         report!("dry run, nothing was changed; to apply, add --yes");
         return Ok(Exit::Success);
     }
-    let entry = Audit::new(settings, options.accept_loss.then_some("--accept-loss"), &[])
-        .begin("remove", &removal.source)
-        .await;
+    let audit = Audit::new(settings, options.accept_loss.then_some("--accept-loss"), &[]);
+    let facts = options.accept_loss.then(|| Facts::AcceptedLoss { source: removal.source.clone() });
+    let entry = audit.write(Start { facts: facts.as_ref(), ..audit.start("remove", &removal.source) }).await;
     if has_slot {
         repair::drop_slot(sql, settings.slot()).await?;
     }

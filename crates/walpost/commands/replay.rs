@@ -24,7 +24,7 @@ use walpost_core::problem::hint::Hint;
 use walpost_core::router::Input;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
-use walpost_postgres::own_records::{erased, origin};
+use walpost_postgres::own_records::{earlier, erased};
 
 use super::counted;
 use super::resend::{Sorted, Spool};
@@ -66,7 +66,7 @@ async fn run(configured: &Settings, options: &Replay) -> Result<(), SetupError> 
     let request = &progress.request;
     request.validate(settings)?;
     let erasures = erased::count(&sql).await?;
-    let drops_recorded_since = origin::first_recorded(&sql, settings.name()).await?;
+    let drops_recorded_since = earlier::first_recorded(&sql, settings.name()).await?;
     // Nothing records which rows an interrupted run has skipped.
     let closes_gaps = options.is_agreed && request.may_close_gaps() && !(request.skips_bad && options.resume.is_some());
     let (gaps, checklist) = find_gaps(&sql, configured, settings, request, closes_gaps).await?;

@@ -29,6 +29,7 @@ use crate::runtime::table_session::seed;
 use crate::runtime::{checker, dlq_age, guard, poll, problem_record, retention, systemd};
 use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
+use crate::telemetry::log::Notice;
 use crate::telemetry::log::instance;
 use crate::telemetry::metrics::About;
 use crate::telemetry::probe::Probe;
@@ -123,7 +124,8 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
     let clock = status.clock();
     let source = settings.source();
     tracing::info!(
-        code = "starting",
+        code = Notice::Starting { outboxes: settings.outbox_list(), destination: settings.sink_in_words() }
+            .with_code(codes::STARTING),
         version = env!("CARGO_PKG_VERSION"),
         relay = settings.name(),
         instance = instance(),
@@ -235,7 +237,8 @@ fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandE
         dead_letters: Some(crate::operations::monitoring::dlq_listing::cache(settings)),
     };
     server::spawn(listener, status.clone(), about, probe, options).map_err(|error| system_error(&error))?;
-    tracing::info!(code = "http_listening", %address, "serving the status page, /metrics, /livez and /readyz");
+    let code = Notice::Listening(address).with_code(codes::HTTP_LISTENING);
+    tracing::info!(code, %address, "serving the status page, /metrics, /livez and /readyz");
     Ok(())
 }
 

@@ -84,18 +84,18 @@ pub(crate) async fn status(settings: Settings, format: StatusFormat, detail: Det
     };
     if let Err(error) = relays::require_readable_dlq(&settings) {
         let limited = Finding::error(codes::STATUS_LIMITED, "", "cannot see the dead letters", "");
-        status.problems.add(limited.because(error.problem()));
+        status.problems.add([limited.because(error.problem())]);
     }
     match source {
         // The checks would advise a setup, which creates a slot that nobody reads.
         Ok(_) if let Some(problem) = other_relay_meant(&context).await => {
-            status.problems.add(Finding::of(Severity::Error, "", problem));
+            status.problems.add([Finding::of(Severity::Error, "", problem)]);
         }
         Ok(source) => {
             status.source = source;
             status.add_checks(&context).await;
         }
-        Err(error) => status.problems.add(unreadable_source(&context, error).await),
+        Err(error) => status.problems.add([unreadable_source(&context, error).await]),
     }
     status.problems.add_relay(&status.relay, context.observer().is_none());
     status.add_delivery(&context).await;
@@ -154,12 +154,10 @@ impl Status<'_> {
         self.recorded = recorded;
         // The checks report a database that cannot be read.
         self.pauses = context.pauses().await.cloned().unwrap_or_default();
-        for finding in report.findings {
-            self.problems.add(finding);
-        }
+        self.problems.add(report.findings);
         if let Some(error) = report.failure {
             let finding = Finding::error(codes::CHECK_FAILED, "", "cannot finish the checks", "");
-            self.problems.add(finding.because(error));
+            self.problems.add([finding.because(error)]);
         }
     }
 
@@ -186,15 +184,11 @@ impl Status<'_> {
             None if has_answered => return self.add_stuck_event(context, source).await,
             None => delivery::judge(context, source, &self.problems, !self.recorded.is_empty()).await,
         };
-        for finding in std::mem::take(&mut self.recorded) {
-            // The record can be ten seconds old. An idle relay can still lack its destination.
-            if delivery.state != delivery::State::Idle || finding.code == codes::SINK_UNREACHABLE {
-                self.problems.add(finding);
-            }
-        }
-        if let Some(problem) = &delivery.problem {
-            self.problems.add(problem.clone());
-        }
+        let mut recorded = std::mem::take(&mut self.recorded);
+        // The record can be ten seconds old. An idle relay can still lack its destination.
+        recorded.retain(|finding| delivery.state != delivery::State::Idle || finding.code == codes::SINK_UNREACHABLE);
+        self.problems.add(recorded);
+        self.problems.add(delivery.problem.clone());
         if is_standby && delivery.state == delivery::State::Unknown {
             self.problems.add_reasons(&self.relay);
         }
@@ -206,7 +200,7 @@ impl Status<'_> {
         if self.relay.oldest_pending() > Some(delivery::MAX_AGE)
             && let Some(problem) = delivery::judge(context, source, &self.problems, false).await.problem
         {
-            self.problems.add(problem);
+            self.problems.add([problem]);
         }
     }
 }

@@ -49,8 +49,6 @@ pub(crate) struct Settings {
     source: Source,
     outboxes: OutboxList,
     is_polling: bool,
-    /// Whether the file is meant to give the records of a Debezium connector.
-    pub(crate) is_imported: bool,
     poll: poll::Options,
     checkpoint: Checkpoint,
     sink: Sink,

@@ -3,6 +3,7 @@
 //! An entry is written before its operation acts, so a killed command leaves one too. A failure to write it is a
 //! warning, because a setup without the table, or with its DLQ in Kafka and its database down, must keep working.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
 use walpost_postgres::objects::RelayTable;
 use walpost_postgres::own_records::history::deletes::{Account, DeleteRecorder};
+use walpost_postgres::own_records::history::facts::Facts;
 use walpost_postgres::own_records::history::{self, Start};
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
@@ -63,7 +65,13 @@ impl<'a> Audit<'a> {
 
     /// Records a backfill that has finished.
     pub(crate) async fn add_backfill(&self, backfill: &Backfill, rows: u64) {
-        self.add_to_today(self.start(BACKFILL, &backfill_subject(backfill)), rows).await;
+        let condition = condition_hash(backfill);
+        let subject = match &condition {
+            Some(hash) => format!("{}, the rows of condition {hash}", backfill.table),
+            None => format!("{}, all rows", backfill.table),
+        };
+        let facts = Facts::Backfill { table: backfill.table.to_string(), condition };
+        self.add_to_today(Start { facts: Some(&facts), ..self.start(BACKFILL, &subject) }, rows).await;
     }
 
     /// Records work of the running relay, which has already warned about a missing table.
@@ -83,10 +91,18 @@ impl<'a> Audit<'a> {
 
     pub(crate) fn start<'s>(&'s self, operation: &'s str, subject: &'s str) -> Start<'s> {
         let relay = self.settings.name();
-        Start { relay, operation, subject, note: self.note.as_deref(), operator: &self.operator, pruned_before: None }
+        Start {
+            relay,
+            operation,
+            subject,
+            note: self.note.as_deref(),
+            operator: &self.operator,
+            pruned_before: None,
+            facts: None,
+        }
     }
 
-    pub(super) async fn write(&self, start: Start<'_>) -> Entry {
+    pub(crate) async fn write(&self, start: Start<'_>) -> Entry {
         let write = async {
             let sql = connect(self.settings.connection()).await?;
             if RelayTable::History.is_usable(&sql).await? {
@@ -155,7 +171,7 @@ pub(crate) async fn pruned_before(sql: &sql::Session, table: &TableName) -> Resu
     if !RelayTable::History.is_usable(sql).await? {
         return Ok(None);
     }
-    history::pruned_before(sql, &table.to_string()).await
+    Ok(history::prunes(sql).await?.remove(&table.to_string()))
 }
 
 /// Like [`pruned_before`], for all outboxes. It leaves out those without a prune.
@@ -166,8 +182,8 @@ pub(crate) async fn pruned_outboxes(
     if !RelayTable::History.is_usable(sql).await? {
         return Ok(Vec::new());
     }
-    let tables: Vec<String> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
-    history::pruned_tables(sql, &tables).await
+    let tables: BTreeSet<String> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
+    Ok(history::prunes(sql).await?.into_iter().filter(|(table, _)| tables.contains(table)).collect())
 }
 
 /// Returns whether the last recorded backfill of a table had another `where`.
@@ -179,16 +195,20 @@ pub(crate) async fn backfill_differs(
     if !RelayTable::History.is_usable(sql).await? {
         return Ok(false);
     }
-    let last = history::latest(sql, settings.name(), BACKFILL, &format!("{}, ", backfill.table)).await?;
-    Ok(last.is_some_and(|last| last.subject != backfill_subject(backfill)))
+    for entry in history::all_of(sql, BACKFILL).await? {
+        if let Some(Facts::Backfill { table, condition }) = entry.facts
+            && entry.relay == settings.name()
+            && table == backfill.table.to_string()
+        {
+            return Ok(condition != condition_hash(backfill));
+        }
+    }
+    Ok(false)
 }
 
 /// The condition is hashed, because it may name a key.
-fn backfill_subject(backfill: &Backfill) -> String {
-    match &backfill.selection.condition {
-        Some(condition) => format!("{}, the rows of condition {}", backfill.table, profile::digest(condition.trim())),
-        None => format!("{}, all rows", backfill.table),
-    }
+fn condition_hash(backfill: &Backfill) -> Option<String> {
+    backfill.selection.condition.as_ref().map(|condition| profile::digest(condition.trim()))
 }
 
 fn not_recorded() -> Problem {

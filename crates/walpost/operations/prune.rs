@@ -23,6 +23,7 @@ use walpost_core::continuity::OpenGap;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::quoting::shell_word;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::severity::Severity;
@@ -142,7 +143,7 @@ pub(crate) async fn table_findings(
     table: &TableName,
     is_pruned: bool,
 ) -> Result<Vec<Finding>, PostgresError> {
-    let subject = format!("outbox {table}");
+    let subject = Subject::outbox(table);
     let mut findings = Vec::new();
     if is_pruned && let Some(key) = side_effects::cascading_key(sql, table).await? {
         let message = format!(
@@ -184,7 +185,7 @@ fn partitions_obstructed(table: &TableName, obstacle: Obstacle) -> Finding {
         }
     };
     let message = format!("the relay cannot create its daily partitions, because {cause}");
-    Finding::warning(codes::PARTITIONS_NOT_CREATED, format!("outbox {table}"), message, hint)
+    Finding::warning(codes::PARTITIONS_NOT_CREATED, Subject::outbox(table), message, hint)
 }
 
 /// Returns the warning about a default partition that is too large for new partitions.
@@ -194,7 +195,7 @@ fn partitions_blocked(table: &TableName) -> Finding {
     let remedy = Hint::new("at a quiet time, run: ")
         .sql(format!("SELECT walpost.add_partitions({})", quote_literal(&quote_table(table))))
         .text(", and repeat that weekly until pruning has emptied the default partition");
-    Finding::warning(codes::PARTITIONS_NOT_CREATED, format!("outbox {table}"), message, remedy)
+    Finding::warning(codes::PARTITIONS_NOT_CREATED, Subject::outbox(table), message, remedy)
 }
 
 /// Explains why rows stay for another relay, and how to release them.

@@ -51,7 +51,12 @@ impl Relay {
 /// Stores the description of a relay that is about to publish.
 pub(crate) async fn describe(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
     let description = Description::of(settings);
-    if note(sql, &source(settings), DESCRIPTION).await?.as_ref() != Some(&description) {
+    let stored = match note(sql, &source(settings), DESCRIPTION).await {
+        // The relay needs nothing from the old description.
+        Err(PostgresError::DamagedRecord(_)) => None,
+        stored => stored?,
+    };
+    if stored.as_ref() != Some(&description) {
         store_note(sql, &source(settings), DESCRIPTION, Some(&description)).await?;
     }
     Ok(())

@@ -44,6 +44,8 @@ pub(crate) struct ProblemLines {
     pub(super) text: Hint,
     /// The column in which the text of each line starts. With 0, it follows the label.
     column: usize,
+    /// Whether the line `status` is green.
+    pub(super) is_healthy: bool,
 }
 
 impl ProblemLines {
@@ -52,7 +54,7 @@ impl ProblemLines {
     }
 
     pub(crate) fn of_lines(column: usize, lines: &[Line]) -> Self {
-        let mut problem = Self { text: Hint::default(), column };
+        let mut problem = Self { text: Hint::default(), column, is_healthy: false };
         for Line { label, text } in lines {
             problem = problem.line(label, text.clone());
         }
@@ -61,7 +63,7 @@ impl ProblemLines {
 
     /// Appends a line.
     pub(crate) fn line(self, label: &str, value: impl Into<Hint>) -> Self {
-        let Self { text, column } = self;
+        let Self { text, column, is_healthy } = self;
         let newline = if text.is_empty() { "" } else { "\n" };
         let mut text = text.text(format!("{newline}{:column$}", format!("{label}: ")));
         // The indentation keeps a newline in a value from passing as a labelled line.
@@ -69,7 +71,12 @@ impl ProblemLines {
             let indented = part.to_string().replace('\n', "\n  ");
             text = if matches!(part, Part::Text(_)) { text.text(indented) } else { text.shell(indented) };
         }
-        Self { text, column }
+        Self { text, column, is_healthy }
+    }
+
+    /// Says whether the lines describe a healthy relay.
+    pub(crate) fn healthy_if(self, is_healthy: bool) -> Self {
+        Self { is_healthy, ..self }
     }
 
     pub(crate) fn into_text(self) -> Hint {

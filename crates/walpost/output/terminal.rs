@@ -5,7 +5,7 @@ use textwrap::{Options, WordSplitter};
 use walpost_core::codes::Code;
 use walpost_core::problem::hint::{Hint, Part};
 
-use super::escaped;
+use super::{ProblemLines, escaped};
 
 /// Stands for the spaces of a command while its line is wrapped. Escaped text cannot contain it.
 const GLUE: &str = "\u{2028}";
@@ -20,6 +20,15 @@ pub(crate) fn laid_out(text: &Hint, stream: &Term) -> String {
 
 /// Like [`laid_out`], for lines before which the caller puts a margin of this width.
 pub(crate) fn laid_out_after(margin: usize, text: &Hint, stream: &Term) -> String {
+    lay_out(margin, text, false, stream)
+}
+
+/// Like [`laid_out`], for labelled lines.
+pub(crate) fn laid_out_lines(lines: &ProblemLines, stream: &Term) -> String {
+    lay_out(0, &lines.text, lines.is_healthy, stream)
+}
+
+fn lay_out(margin: usize, text: &Hint, is_healthy: bool, stream: &Term) -> String {
     if !stream.is_term() {
         return escaped(&text.to_string());
     }
@@ -32,7 +41,7 @@ pub(crate) fn laid_out_after(margin: usize, text: &Hint, stream: &Term) -> Strin
         // The label comes first, or in `explain` after the event's ID.
         let mut words = line.split_whitespace().take(2);
         let word = words.find(|word| word.ends_with(':') || *word == "Creating").unwrap_or_default();
-        let label = style_of(word, line).force_styling(has_colours()).apply_to(word);
+        let label = style_of(word, is_healthy).force_styling(has_colours()).apply_to(word);
         lines.push(wrapped(line, width).replacen(word, &label.to_string(), 1));
     }
     lines.join("\n")
@@ -53,10 +62,10 @@ fn has_colours() -> bool {
     std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty()) && !console::is_dumb()
 }
 
-fn style_of(word: &str, line: &str) -> Style {
+fn style_of(word: &str, is_healthy: bool) -> Style {
     let bold = Style::new().bold();
     match word.strip_suffix(':').unwrap_or(word) {
-        "status" if line.contains(" healthy") => bold.green(),
+        "status" if is_healthy => bold.green(),
         "ok" | "Creating" | "Next" | "published" => bold.green(),
         "error" | "problem" | "status" | "failed" => bold.red(),
         "warning" | "pending" | "deferred" | "retrying" | "parked" | "unproven" => bold.yellow(),

@@ -6,6 +6,7 @@ use walpost_core::codes;
 use walpost_core::dlq::counts::DlqCounts;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::rows::Name;
 use walpost_postgres::poll::waiting::ParkedRows;
 
@@ -17,22 +18,47 @@ const MAX_LAG: Duration = Duration::from_mins(1);
 /// A younger event is merely on its way.
 const TRANSIT_TIME: Duration = Duration::from_secs(1);
 
+/// How exact a count of pending events is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Precision {
+    #[default]
+    Exact,
+    /// It includes an estimate for the WAL that the relay has not read.
+    Estimate,
+    /// The relay has stopped reading, and cannot estimate what it has not read.
+    LowerBound,
+}
+
+/// Whether the pending events move.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Movement {
+    /// Nothing is known to hold them.
+    #[default]
+    Flowing,
+    /// The circuit breaker is not closed.
+    Retrying,
+    /// The relay is paused, or the database shows that no relay makes progress.
+    Stopped,
+}
+
+impl Movement {
+    /// Returns the movement of a running relay whose circuit breaker is in this state.
+    pub(crate) fn of_breaker(state: &str) -> Self {
+        if state == "closed" { Self::Flowing } else { Self::Retrying }
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Events {
     /// The recent rate of one instance.
     pub(crate) per_second: Option<f64>,
     /// `None` if it is unknown.
     pub(crate) pending: Option<u64>,
-    /// Whether `pending` includes an estimate for the WAL that the relay has not read.
-    pub(crate) is_estimate: bool,
-    /// Whether the relay has stopped reading, and cannot estimate what it has not read.
-    pub(crate) is_lower_bound: bool,
+    /// How exact `pending` is.
+    pub(crate) precision: Precision,
     /// The age of the oldest pending event.
     pub(crate) oldest: Option<Duration>,
-    /// Whether the circuit breaker is not closed.
-    pub(crate) is_retrying: bool,
-    /// Whether the database shows that no relay publishes, or that none makes progress.
-    pub(crate) is_stopped: bool,
+    pub(crate) movement: Movement,
     /// The entries of the DLQ. In poll mode, the dead rows and those that are parked behind them.
     pub(crate) dlq: DlqCounts,
     pub(crate) retrying: u64,
@@ -73,12 +99,12 @@ impl Events {
     /// Returns whether more events are due than the relay sends at once.
     pub(super) fn have_backlog(&self) -> bool {
         let is_behind = self.pending > Some(0) && !self.keeps_up();
-        !self.is_retrying && !self.is_stopped && (is_behind || self.dlq.replaying > 0)
+        self.movement == Movement::Flowing && (is_behind || self.dlq.replaying > 0)
     }
 
     /// Returns whether the relay is known to publish the pending events without a delay.
     pub(super) fn keeps_up(&self) -> bool {
-        let is_moving = !self.is_stopped && !self.is_retrying && self.oldest.is_some_and(|age| age < TRANSIT_TIME);
+        let is_moving = self.movement == Movement::Flowing && self.oldest.is_some_and(|age| age < TRANSIT_TIME);
         self.pending.is_some_and(|pending| pending == 0 || is_moving)
     }
 
@@ -119,9 +145,9 @@ impl Events {
             kinds => Vec::from_iter(kinds.iter().map(|(count, name)| format!("{count} {name}"))).join(", "),
         };
         let total = counted(kinds.iter().map(|(count, _)| count).sum(), "event");
-        let about = match pending {
-            1.. if self.is_lower_bound => "at least ",
-            1.. if self.is_estimate => "about ",
+        let about = match self.precision {
+            Precision::LowerBound if pending > 0 => "at least ",
+            Precision::Estimate if pending > 0 => "about ",
             _ => "",
         };
         let mut text = format!("{about}{total} waiting ({names})");
@@ -132,7 +158,7 @@ impl Events {
     }
 
     /// Returns the finding about the keys of a polled table that failed or retrying events block.
-    pub(crate) fn blocked_keys(&self, subject: String) -> Finding {
+    pub(crate) fn blocked_keys(&self, subject: Subject) -> Finding {
         let blockers = match (self.dlq.failed, self.retrying) {
             (0, retrying) => counted(retrying, "retrying event"),
             (failed, 0) => counted(failed, "failed event"),
@@ -161,7 +187,7 @@ impl Events {
     }
 
     pub(super) fn delay_remark(&self) -> Option<&'static str> {
-        if self.is_retrying {
+        if self.movement == Movement::Retrying {
             return Some("the relay is retrying");
         }
         ((self.pending > Some(0) || self.retrying > 0) && self.oldest > Some(MAX_LAG)).then_some("events are late")
@@ -196,7 +222,12 @@ mod tests {
     fn text_leaves_out_what_is_zero_or_unknown() {
         let none = DlqCounts::default();
         let known = Events { pending: Some(0), ..Events::default() };
-        let backlog = Events { pending: Some(340), is_estimate: true, oldest: Some(Duration::from_secs(12)), ..known };
+        let backlog = Events {
+            pending: Some(340),
+            precision: Precision::Estimate,
+            oldest: Some(Duration::from_secs(12)),
+            ..known
+        };
         for (events, expected) in [
             (Events::default(), ""),
             (Events { per_second: Some(0.0), ..known }, "idle, none waiting"),

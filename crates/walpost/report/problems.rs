@@ -97,7 +97,7 @@ pub(crate) fn arrange(findings: &[Finding], severity: Severity, detail: Detail) 
     let causes: Vec<Option<&Finding>> = findings.iter().map(|finding| first_cause(findings, finding)).collect();
     let mut problems = Vec::new();
     for (finding, cause) in findings.iter().zip(&causes) {
-        if finding.severity != severity || cause.is_some() {
+        if finding.severity() != severity || cause.is_some() {
             continue;
         }
         let mut effects = Vec::new();
@@ -117,8 +117,9 @@ fn without_repeats(problems: Vec<ProblemGroup<'_>>) -> Vec<ProblemGroup<'_>> {
     let mut subjects: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (problem, gist) in problems.iter().zip(&gists) {
         let known = subjects.entry(gist).or_default();
-        if !known.contains(&problem.finding.subject) {
-            known.push(problem.finding.subject.clone());
+        let subject = problem.finding.subject.to_string();
+        if !known.contains(&subject) {
+            known.push(subject);
         }
     }
     let mut kept = Vec::new();
@@ -128,7 +129,7 @@ fn without_repeats(problems: Vec<ProblemGroup<'_>>) -> Vec<ProblemGroup<'_>> {
         let is_advice_on_topic = !problem.finding.is_error() && problem.finding.topic.is_some();
         if subjects.len() < MIN_REPEATS && !is_advice_on_topic {
             kept.push(problem);
-        } else if subjects[0] == problem.finding.subject {
+        } else if subjects[0] == problem.finding.subject.to_string() {
             kept.push(ProblemGroup { others: subjects[1..].to_vec(), ..problem });
         }
     }
@@ -145,7 +146,7 @@ pub(crate) fn print(findings: &[Finding], label: &str, print_problem: fn(&output
 
 /// Counts the findings of one severity that are no effects.
 pub(crate) fn count(findings: &[Finding], severity: Severity) -> u64 {
-    let is_problem = |finding: &&Finding| finding.severity == severity && first_cause(findings, finding).is_none();
+    let is_problem = |finding: &&Finding| finding.severity() == severity && first_cause(findings, finding).is_none();
     findings.iter().filter(is_problem).count() as u64
 }
 
@@ -159,7 +160,7 @@ fn first_cause<'a>(findings: &'a [Finding], effect: &Finding) -> Option<&'a Find
 
 fn listed_cause<'a>(findings: &'a [Finding], effect: &Finding) -> Option<&'a Finding> {
     for (code, _) in EFFECTS.iter().filter(|(_, effects)| effects.contains(&effect.code)) {
-        let cause = findings.iter().find(|finding| finding.code == *code && finding.severity >= effect.severity);
+        let cause = findings.iter().find(|finding| finding.code == *code && finding.severity() >= effect.severity());
         if cause.is_some() {
             return cause;
         }
@@ -195,6 +196,7 @@ fn effect_line(effect: &Finding, cause: &Finding) -> String {
 mod tests {
     use super::*;
     use walpost_core::problem::Problem;
+    use walpost_core::problem::subject::Subject;
 
     fn errors(codes: &[Code]) -> Vec<Finding> {
         codes.iter().map(|code| Finding::error(*code, "", "a", "")).collect()
@@ -212,7 +214,9 @@ mod tests {
 
     #[test]
     fn repeated_finding_is_stated_once_and_hides_no_other() {
-        let of = |number, message| Finding::error(codes::COLUMN_MISSING, format!("t{number}.outbox"), message, "");
+        let of = |number, message| {
+            Finding::error(codes::COLUMN_MISSING, Subject::other(format!("t{number}.outbox")), message, "")
+        };
         let mut findings = Vec::from_iter((0..500).map(|number| of(number, "it lacks a column")));
         findings.push(of(7, "it has a generated column"));
         let expected = [
@@ -237,7 +241,7 @@ mod tests {
     #[test]
     fn error_is_never_the_effect_of_a_warning() {
         let mut findings = errors(&[codes::ROWS_HELD, codes::SINK_STALLED]);
-        findings[0].severity = Severity::Warning;
+        findings[0] = findings[0].clone().at_most(Severity::Warning);
         assert_eq!(causes(&findings), [None, None]);
     }
 
@@ -253,7 +257,7 @@ mod tests {
     #[test]
     fn one_warning_names_all_topics_with_the_same_advice() {
         let weak = |topic: &str| {
-            Finding::warning(codes::TOPIC_MIN_INSYNC_ONE, format!("topic {topic:?}"), "it is weak", "").of_topic(topic)
+            Finding::warning(codes::TOPIC_MIN_INSYNC_ONE, Subject::topic(topic), "it is weak", "").of_topic(topic)
         };
         let findings = [weak("orders"), weak("billing")];
         let groups = arrange(&findings, Severity::Warning, Detail::Short);

@@ -21,7 +21,8 @@ pub(crate) fn gist(finding: &Finding) -> String {
     for code in finding.codes_of_cause() {
         gist += &code.to_string();
     }
-    let names: Vec<&str> = finding.subject.split(|character: char| !character.is_alphanumeric()).collect();
+    let subject = finding.subject.to_string();
+    let names: Vec<&str> = subject.split(|character: char| !character.is_alphanumeric()).collect();
     for word in text.split_whitespace() {
         let word = word.trim_end_matches([',', ':', ';', '.']);
         let mut parts = word.split(|character: char| !character.is_alphanumeric()).filter(|part| !part.is_empty());
@@ -40,12 +41,15 @@ pub(crate) fn gist(finding: &Finding) -> String {
 #[cfg(test)]
 mod tests {
     use walpost_core::codes;
+    use walpost_core::problem::subject::Subject;
 
     use super::*;
 
     #[test]
     fn gist_ignores_names_and_numbers_but_not_words_or_causes() {
-        let of = |subject: &str, message: &str| Finding::warning(codes::DESTINATION_UNSAFE, subject, message, "");
+        let of = |subject: &str, message: &str| {
+            Finding::warning(codes::DESTINATION_UNSAFE, Subject::other(subject), message, "")
+        };
         let first = of("outbox acme.outbox", "the schema acme has 1 trigger on acme.outbox");
         assert_eq!(gist(&first), gist(&of("outbox zeta.outbox", "the schema zeta has 20 triggers on zeta.outbox")));
         assert_ne!(gist(&first), gist(&of("outbox zeta.outbox", "the schema zeta has 1 rule on zeta.outbox")));

@@ -255,7 +255,7 @@ impl Checker {
     }
 
     fn is_due(&self, check: &Check) -> bool {
-        let needs_action = |findings: &Vec<Finding>| findings.iter().any(|finding| finding.severity > Severity::Note);
+        let needs_action = |findings: &Vec<Finding>| findings.iter().any(|finding| finding.severity() > Severity::Note);
         check.users.contains(&User::Relay) || self.results.get(check.name).is_none_or(needs_action)
     }
 
@@ -272,14 +272,14 @@ impl Checker {
             // A problem is news again when it gets worse, or when its cause becomes known.
             let is_known = |other: &Finding| {
                 let says_as_much =
-                    other.severity >= finding.severity && (other.cause.is_some() || finding.cause.is_none());
+                    other.severity() >= finding.severity() && (other.cause.is_some() || finding.cause.is_none());
                 other.is_same_problem(finding) && says_as_much
             };
             let is_new = !known.iter().any(is_known);
             if finding.code == codes::INSTANCE_DIFFERS {
                 self.log_difference(finding, is_new);
             } else if is_new && !is_raised(finding) {
-                log_finding!(&Finding { severity: finding.severity.min(highest_level), ..finding.clone() });
+                log_finding!(&finding.clone().at_most(highest_level));
             }
         }
         for finding in known.iter().filter(|finding| ends_by_itself(finding) && !is_in(&findings, finding)) {
@@ -292,7 +292,7 @@ impl Checker {
     fn log_difference(&mut self, finding: &Finding, is_new: bool) {
         if is_new {
             self.differs_since = Some(Instant::now());
-            log_finding!(&Finding { severity: Severity::Note, ..finding.clone() });
+            log_finding!(&finding.clone().at_most(Severity::Note));
         } else if self.differs_since.take_if(|since| since.elapsed() >= UPDATE_TIME).is_some() {
             log_finding!(finding);
         }

@@ -8,6 +8,7 @@ use walpost_core::problem::Problem;
 use walpost_core::problem::Reason;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::log_finding;
+use walpost_core::problem::list::FindingList;
 use walpost_core::problem::logged;
 use walpost_core::protocol::lsn::Lsn;
 
@@ -19,7 +20,6 @@ use crate::operations::error::SetupError;
 use crate::operations::monitoring::delivery::{OpenDeadLetters, Unsettled, Watch};
 use crate::operations::setting_up::polled::Polled;
 use crate::telemetry::events;
-use crate::telemetry::findings::Shown;
 use crate::telemetry::health::{Limits, evaluate};
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::takeover::Role;
@@ -124,7 +124,7 @@ pub(crate) struct Drain {
     oldest: Option<Unsettled>,
     open: OpenDeadLetters,
     /// The findings that the relay in this process has logged.
-    logged: Vec<Shown>,
+    logged: FindingList,
 }
 
 impl Drain {
@@ -150,7 +150,7 @@ impl Drain {
             stall_timer,
             oldest: None,
             open: OpenDeadLetters::default(),
-            logged: Vec::new(),
+            logged: FindingList::default(),
         })
     }
 
@@ -205,7 +205,7 @@ impl Drain {
     /// Logs the end, and what remains. Fails if the relay does not see some events.
     pub(crate) async fn finish(&self) -> Result<(), CommandError> {
         for finding in checks::refuse_skipped_events(&self.settings, User::Drain).await? {
-            if !self.logged.iter().any(|logged| logged.finding.is_same_problem(&finding)) {
+            if !self.logged.iter().any(|logged| logged.is_same_problem(&finding)) {
                 log_finding!(&finding);
             }
         }

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::lasting::{self, Lifetime};
+use walpost_core::problem::subject::Subject;
 use walpost_kafka::{KeyPartitions, TopicCounts};
 use walpost_postgres::Error as PostgresError;
 
@@ -132,7 +133,7 @@ impl PartitionRecorder<'_> {
                     let added = Added { topic, before: partitions, now };
                     self.status.raise_unless_shown(added.finding(), Lifetime::UntilCleared);
                 }
-                _ => lasting::clear(codes::TOPIC_PARTITIONS_CHANGED, &partitions::subject(&topic)),
+                _ => lasting::clear(codes::TOPIC_PARTITIONS_CHANGED, Subject::topic(&topic)),
             }
         }
         is_waiting

@@ -57,7 +57,7 @@ fn current(settings: &Settings, status: &SharedStatus, before: &[StoredProblem])
         finding.is_error() && [codes::KAFKA_BROKER_UNREACHABLE, codes::TOPIC_TOO_FEW_REPLICAS].contains(&finding.code)
     };
     let shown = status.lock().findings.all();
-    findings.extend(shown.into_iter().map(|shown| shown.finding).filter(explains_stall));
+    findings.extend(shown.to_vec().into_iter().filter(explains_stall));
     if findings.len() > 1 {
         findings.retain(|finding| finding.code != codes::SINK_STALLED);
     }

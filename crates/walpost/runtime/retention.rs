@@ -6,6 +6,7 @@
 mod warnings;
 
 use std::time::Duration;
+use walpost_core::problem::subject::Subject;
 
 use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
@@ -80,7 +81,7 @@ async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
                 tracing::debug!("retention will repeat its round once the relay streams again");
                 continue;
             }
-            Err(error) => warnings.failed(SUBJECT, &error.into()),
+            Err(error) => warnings.failed(&SUBJECT.into(), &error.into()),
         }
         warnings.end_round(settings.retention().interval);
         tokio::select! {
@@ -151,7 +152,7 @@ async fn round(
         let target = match target {
             Ok(target) => target,
             Err(error) => {
-                warnings.failed(SUBJECT, &error);
+                warnings.failed(&SUBJECT.into(), &error);
                 continue;
             }
         };
@@ -163,7 +164,7 @@ async fn round(
                 kept.for_other_relays += tally.for_other_relays.unsigned_abs();
             }
             Err(error) => {
-                warnings.failed(&format!("outbox {}", target.name()), &error.into());
+                warnings.failed(&Subject::outbox(target.name()), &error.into());
                 sql = sql::Session::connect_to(connection, sql.endpoint(), sql::BULK_TIMEOUT).await?;
                 mark(&sql).await?;
             }

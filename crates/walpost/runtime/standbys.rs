@@ -6,6 +6,7 @@ use std::time::Duration;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Moment;
 use walpost_postgres::admin::standby::{Server, SlotCopy};
@@ -43,7 +44,12 @@ impl Standbys {
         let overdue = self.times(now).into_iter().filter(|(_, time)| *time >= GRACE_PERIOD);
         overdue
             .map(|(host, _)| {
-                Finding::warning(codes::STANDBY_LACKS_SLOT, format!("database replica {host}"), message, remedy)
+                Finding::warning(
+                    codes::STANDBY_LACKS_SLOT,
+                    Subject::other(format!("database replica {host}")),
+                    message,
+                    remedy,
+                )
             })
             .collect()
     }
@@ -78,7 +84,7 @@ impl IdleSlots {
                     .sql(format!("SELECT pg_drop_replication_slot('{slot}') WHERE pg_is_in_recovery()"));
                 findings.push(Finding::warning(
                     codes::STANDBY_RETAINS_WAL,
-                    format!("database replica {host}"),
+                    Subject::other(format!("database replica {host}")),
                     message,
                     remedy,
                 ));

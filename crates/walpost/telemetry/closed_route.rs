@@ -7,6 +7,7 @@ use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::{Hint, Part};
+use walpost_core::problem::subject::Subject;
 
 use crate::config::settings::Settings;
 
@@ -21,7 +22,7 @@ pub(crate) fn explain(finding: Finding, cause: &Problem, outcome: &str) -> Findi
     let command = cause.hint.parts().iter().find(|part| matches!(part, Part::Shell(_)));
     let (Some(command), Some(topic)) = (command, &cause.topic) else { return finding.because(cause) };
     let quoted = format!("the topic \"{topic}\"");
-    let name = if finding.subject == quoted { "it" } else { &quoted };
+    let name = if finding.subject.is_same(&Subject::other(&quoted)) { "it" } else { &quoted };
     let hint = Hint::new(advice).shell(command.to_string()).also(outcome);
     finding.because(Problem::new(cause.code, format!("{name} {state}")).of_topic(topic.clone()).hint(hint))
 }
@@ -53,7 +54,7 @@ pub(crate) fn with_command(settings: &Settings, stored: Problem) -> Problem {
 
 /// Returns the finding about deferred events. `deferred` is the problem of one of them.
 pub(crate) fn deferred(message: String, deferred: &Problem) -> Finding {
-    let finding = Finding::error(codes::ROWS_DEFERRED, &deferred.subject, message, "");
+    let mut finding = Finding::error(codes::ROWS_DEFERRED, &deferred.subject, message, "");
     if let Some(cause) = deferred.causes().next() {
         let cause = cause.clone().hint(deferred.hint.clone());
         return explain(finding, &cause, "the deferred events then go out by themselves");
@@ -61,7 +62,8 @@ pub(crate) fn deferred(message: String, deferred: &Problem) -> Finding {
     // Only the row of an unlisted table waits for something that has no code.
     let hint = "deploy a file that does, and the deferred events go out by themselves. To remove the outbox instead, \
                 see `walpost man --read outboxes#removing-an-outbox`";
-    Finding { problem: Problem { cause: deferred.cause.clone(), ..finding.problem }, ..finding }.hint(hint)
+    finding.cause.clone_from(&deferred.cause);
+    finding.hint(hint)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use walpost_core::position::Identity;
 use walpost_core::problem::Problem;
 use walpost_core::problem::logged;
 
+use super::log::Notice;
 use crate::hint::command;
 
 /// How many dead letters per connection are logged individually, and the sampling interval after that.
@@ -113,7 +114,10 @@ pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32, follo
         }
         Cause::Row(_) | Cause::Route(_) => (codes::ROW_DEAD_LETTERED, "an event has failed, and is in the DLQ"),
     };
-    about!(warn, &(EventLabel::of_dead_letter(entry), attempts), code = code.name(),
+    let label = EventLabel::of_dead_letter(entry);
+    let notice = Notice::EventFailed { event_id: label.message_id.clone(), number: count.into() };
+    let code = if code == codes::ROW_DEAD_LETTERED { notice.with_code(code) } else { code.name().into() };
+    about!(warn, &(label, attempts), code = code,
         table = %entry.table,
         commit_lsn = %entry.identity.commit_lsn,
         ordinal = entry.identity.ordinal,

@@ -9,7 +9,8 @@ use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding, raise};
-use walpost_core::problem::logged::{self, Logged};
+use walpost_core::problem::logged;
+use walpost_core::problem::subject::Subject;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::InvalidOperation;
 use walpost_core::router::outbox::Outbox;
@@ -23,10 +24,11 @@ use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::inspect::LateMember;
 use walpost_postgres::own_records::publisher::Predecessor;
 
+use super::log;
+
 /// Logs a warning about something that has passed.
 pub(crate) fn warning(warning: &Problem) {
-    let _logged = Logged::begin(warning);
-    tracing::warn!(code = warning.code.name(), "{}", warning.without_code());
+    tracing::warn!(code = logged::code(warning), "{}", warning.without_code());
 }
 
 /// Logs the result of a startup check that allows the relay to start.
@@ -52,7 +54,7 @@ pub(crate) fn not_retraced(slot: &str, position: Lsn) {
 /// Reports that an outbox has left its publication for a while. A recorded gap has a finding of its own, which lasts
 /// until the rows are sent.
 pub(crate) fn publication_interrupted(table: &TableName, is_gap_recorded: bool) {
-    let subject = format!("outbox {table}");
+    let subject = Subject::outbox(table);
     let cause = "the table was removed from its publication and added back, or either was recreated";
     let hint = fill_hint("unless that happened in one transaction, ");
     let finding =
@@ -81,7 +83,7 @@ pub(crate) fn late_members(late: &[LateMember], outboxes: &[Outbox], recorded_ga
         if !outboxes.iter().any(|outbox| outbox.table == *table) {
             continue;
         }
-        let subject = format!("outbox {table}");
+        let subject = Subject::outbox(table);
         let finding = if *is_added {
             let message = "it was added to its publication after the start of the slot's WAL, so the rows from before \
                            that are not in the stream";
@@ -115,7 +117,8 @@ pub(crate) fn delivered(now: Moment) {
 pub(crate) fn destination_checked(is_usable: bool) {
     static LOGGED: Once = Once::new();
     let result = if is_usable { "the destination is reachable" } else { "the destination cannot be used yet" };
-    LOGGED.call_once(|| tracing::info!(code = "destination_checked", usable = is_usable, "{result}"));
+    let code = log::Notice::DestinationChecked { is_usable }.with_code(codes::DESTINATION_CHECKED);
+    LOGGED.call_once(|| tracing::info!(code, usable = is_usable, "{result}"));
 }
 
 /// Logs the summary of a session that has ended.
@@ -144,15 +147,14 @@ pub(crate) fn open_dead_letters(count: u64) {
                     cannot publish them";
         let note = Problem::new(codes::STOPPED_WITH_DEAD_LETTERS, what)
             .hint(Hint::new("to list them, run: ").walpost("dlq list"));
-        let _logged = Logged::begin(&note);
-        tracing::info!(code = "stopped_with_dead_letters", open = count, "{}", note.without_code());
+        tracing::info!(code = logged::code(&note), open = count, "{}", note.without_code());
     }
 }
 
 /// Logs that the deferred or retrying rows of a finding have left.
 pub(crate) fn wait_ended(finding: &Finding) {
     let name = if finding.code == codes::ROWS_DEFERRED { Name::Deferred } else { Name::Retrying };
-    tracing::info!(code = "wait_ended", subject = finding.subject, "no event is {name} any more");
+    tracing::info!(code = "wait_ended", subject = finding.subject.to_string(), "no event is {name} any more");
 }
 
 /// Logs that the previous instance left its marker. `since` is the commit time at the checkpoint.
@@ -258,13 +260,13 @@ pub(crate) fn notice(notice: &Notice) {
         Notice::Updated(table, operation) => {
             let finding = Finding::warning(
                 codes::OUTBOX_UPDATED,
-                format!("outbox {table}"),
+                Subject::outbox(table),
                 "outbox rows were updated; updates are not published",
                 "insert each row with its final values",
             );
             // Debezium's setting chooses only the level of the log event.
             let severity = if *operation == InvalidOperation::Error { Severity::Error } else { Severity::Warning };
-            log_finding!(&Finding { severity, ..finding.clone() }, %table);
+            log_finding!(&Finding::of(severity, "", &finding), %table);
             lasting::show(finding, Lifetime::HOUR);
         }
         Notice::Removed(table) => {
@@ -277,9 +279,9 @@ pub(crate) fn notice(notice: &Notice) {
         Notice::Renamed(table) => {
             let message = "the outbox was renamed, and rows inserted under its new name are not published";
             let hint = "to publish them, configure the new name as an outbox";
-            let finding = Finding::warning(codes::OUTBOX_RENAMED, format!("outbox {table}"), message, hint);
-            log_finding!(&finding, %table);
-            lasting::show(Finding { severity: Severity::Error, ..finding }, Lifetime::HOUR);
+            let finding = Finding::error(codes::OUTBOX_RENAMED, Subject::outbox(table), message, hint);
+            log_finding!(&finding.clone().at_most(Severity::Warning), %table);
+            lasting::show(finding, Lifetime::HOUR);
         }
         Notice::Held(reason) => {
             log_finding!(

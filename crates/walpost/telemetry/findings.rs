@@ -12,6 +12,8 @@ use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::list::{FindingList, Origin};
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 
 use super::status::SharedStatus;
@@ -50,15 +52,15 @@ impl lasting::Findings for &Conditions {
         conditions.retain(|known| !known.finding.is_same_problem(&finding));
         if conditions.len() >= MAX_CONDITIONS {
             // A flood of warnings must not push out an error.
-            let lowest = conditions.iter().map(|known| known.finding.severity).min();
-            let oldest = conditions.iter().position(|known| Some(known.finding.severity) == lowest);
+            let lowest = conditions.iter().map(|known| known.finding.severity()).min();
+            let oldest = conditions.iter().position(|known| Some(known.finding.severity()) == lowest);
             conditions.remove(oldest.unwrap_or_default());
         }
         conditions.push(Condition { finding, expires_at });
     }
 
-    fn clear(&self, code: Code, subject: &str) {
-        self.current().retain(|known| known.finding.code != code || known.finding.subject != subject);
+    fn clear(&self, code: Code, subject: &Subject) {
+        self.current().retain(|known| known.finding.code != code || !known.finding.subject.is_same(subject));
     }
 }
 
@@ -93,39 +95,20 @@ struct CheckResult {
     is_rechecked: bool,
 }
 
-/// A finding of the relay.
-#[derive(Debug, Clone)]
-pub(crate) struct Shown {
-    pub(crate) finding: Finding,
-    /// Whether `walpost status` runs the same check, and so has a later result.
-    pub(crate) is_rechecked: bool,
-}
-
 impl Findings {
     pub(super) fn replace(&mut self, check: &'static str, findings: Vec<Finding>, is_rechecked: bool) {
         self.results.insert(check, CheckResult { findings, is_rechecked });
     }
 
-    /// Returns the results of the checks and the conditions, each problem once.
-    pub(crate) fn all(&self) -> Vec<Shown> {
-        let mut all: Vec<Shown> = Vec::new();
-        for CheckResult { findings, is_rechecked } in self.results.values() {
-            let mut new = findings.clone();
-            new.retain(|finding| all.iter().all(|known| !known.finding.is_same_problem(finding)));
-            all.extend(new.into_iter().map(|finding| Shown { finding, is_rechecked: *is_rechecked }));
+    /// Returns the results of the checks, the notes about the configuration, and the conditions.
+    pub(crate) fn all(&self) -> FindingList {
+        let mut list = FindingList::default();
+        for result in self.results.values() {
+            list.add(Origin::Check { is_rechecked: result.is_rechecked }, result.findings.clone());
         }
-        for finding in CONFIGURATION.get().into_iter().flatten() {
-            if all.iter().all(|known| known.finding.code != finding.code) {
-                all.push(Shown { finding: finding.clone(), is_rechecked: true });
-            }
-        }
-        for Condition { finding, .. } in CONDITIONS.current().iter() {
-            match all.iter_mut().find(|known| known.finding.is_same_problem(finding)) {
-                Some(known) => known.finding.severity = known.finding.severity.max(finding.severity),
-                None => all.push(Shown { finding: finding.clone(), is_rechecked: false }),
-            }
-        }
-        all
+        list.add(Origin::Earlier, CONFIGURATION.get().into_iter().flatten().cloned());
+        list.add(Origin::Condition, CONDITIONS.current().iter().map(|condition| condition.finding.clone()));
+        list
     }
 }
 
@@ -139,7 +122,7 @@ impl SharedStatus {
     #[cfg(feature = "kafka")]
     pub(crate) fn raise_unless_shown(&self, finding: Finding, lifetime: Lifetime) {
         let shown = self.lock().findings.all();
-        if !shown.iter().any(|known| known.finding.is_same_problem(&finding)) {
+        if !shown.iter().any(|known| known.is_same_problem(&finding)) {
             log_finding!(&finding);
         }
         lasting::show(finding, lifetime);
@@ -189,9 +172,9 @@ impl Detail {
         }
         Self {
             list,
-            severity: severity_name(finding.severity).to_owned(),
+            severity: severity_name(finding.severity()).to_owned(),
             code: finding.code.name().to_owned(),
-            subject: finding.subject.clone(),
+            subject: finding.subject.to_string(),
             message: finding.what.clone(),
             cause: finding.cause.as_ref().map(ToString::to_string),
             causes,
@@ -212,7 +195,7 @@ impl Detail {
             (None, Some(text)) => problem.cause(text),
             (None, None) => problem,
         };
-        Finding::of(severity, subject, Problem { topic: topic.map(Into::into), ..problem.hint(hint) })
+        Finding::of(severity, Subject::other(subject), Problem { topic: topic.map(Into::into), ..problem.hint(hint) })
     }
 }
 
@@ -241,11 +224,11 @@ mod tests {
     use super::*;
 
     fn warning(subject: &str) -> Finding {
-        Finding::warning(codes::PRUNE_FAILED, subject, "a", Hint::run("check"))
+        Finding::warning(codes::PRUNE_FAILED, Subject::other(subject), "a", Hint::run("check"))
     }
 
     fn subjects(conditions: &Conditions) -> Vec<String> {
-        conditions.current().iter().map(|known| known.finding.subject.clone()).collect()
+        conditions.current().iter().map(|known| known.finding.subject.to_string()).collect()
     }
 
     #[test]
@@ -256,15 +239,15 @@ mod tests {
         }
         conditions.show(warning("c"), Lifetime::For(Duration::ZERO));
         assert_eq!(subjects(conditions), ["b", "a"]);
-        conditions.clear(codes::PRUNE_FAILED, "a");
-        conditions.clear(codes::ARCHIVE_FAILED, "b");
+        conditions.clear(codes::PRUNE_FAILED, &"a".into());
+        conditions.clear(codes::ARCHIVE_FAILED, &"b".into());
         assert_eq!(subjects(conditions), ["b"]);
     }
 
     #[test]
     fn many_warnings_do_not_push_out_an_error() {
         let conditions = &Conditions(Mutex::default());
-        conditions.show(Finding { severity: Severity::Error, ..warning("error") }, Lifetime::HOUR);
+        conditions.show(Finding::of(Severity::Error, "", warning("error")), Lifetime::HOUR);
         for number in 0..2 * MAX_CONDITIONS {
             conditions.show(warning(&number.to_string()), Lifetime::HOUR);
         }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use walpost_core::codes;
-use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::severity::Severity;
 use walpost_postgres::admin::usage::Usage;
@@ -74,8 +73,7 @@ impl Assessment {
 
     /// Like [`warning`](Self::warning), as the error of a check.
     pub(crate) fn error(&self) -> Option<Finding> {
-        let problem = Problem { subject: "guard".to_owned(), ..self.warning()?.problem };
-        Some(Finding { severity: Severity::Error, problem })
+        Some(Finding::of(Severity::Error, "guard", self.warning()?))
     }
 }
 

@@ -9,6 +9,8 @@ use tokio::time::{Instant, sleep};
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::logged;
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::LockWait;
 use walpost_postgres::client::sql;
@@ -61,15 +63,17 @@ pub(crate) fn hint(pid: i32) -> Hint {
 fn record(status: &SharedStatus, wait: &LockWait) {
     let table = wait.relation.as_ref().map(ToString::to_string);
     let problem = wait.problem();
-    let logged = walpost_core::problem::logged::Logged::begin(&problem);
-    tracing::warn!(code = problem.code.name(), table, blockers = ?wait.blockers, "{}", problem.without_code());
-    drop(logged);
+    tracing::warn!(code = logged::code(&problem), table, blockers = ?wait.blockers, "{}", problem.without_code());
     let phase = status.lock().phase.clone();
     if phase == Phase::Starting || phase.awaits_stream() {
         status.enter(Phase::Reconnecting(problem.clone()));
         if let Some(pid) = wait.blockers.first() {
-            let finding =
-                Finding::error(codes::WAITING_FOR_LOCK, table.unwrap_or_default(), problem.without_code(), hint(*pid));
+            let finding = Finding::error(
+                codes::WAITING_FOR_LOCK,
+                Subject::other(table.unwrap_or_default()),
+                problem.without_code(),
+                hint(*pid),
+            );
             status.show_findings(CONNECTING, vec![finding], true);
         }
     }

@@ -6,7 +6,9 @@
 
 mod brief;
 mod journal;
+mod notice;
 mod one_line;
+mod text_fields;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::IsTerminal;
@@ -21,6 +23,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
+pub(crate) use self::notice::Notice;
 use crate::config::log_filter::{OURS, env_filter};
 use crate::config::settings::{Log, LogFormat};
 
@@ -91,7 +94,7 @@ where
     }
     let layer = fmt::layer().with_ansi(false);
     match log.format() {
-        LogFormat::Text => layer.with_writer(one_line::OneLine(writer)).boxed(),
+        LogFormat::Text => layer.fmt_fields(text_fields::TextFields).with_writer(one_line::OneLine(writer)).boxed(),
         LogFormat::Json => layer.with_writer(writer).json().flatten_event(true).boxed(),
     }
 }

@@ -13,18 +13,18 @@ pub(crate) use catalogue::METRICS;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric as Sample, MetricFamily, MetricType};
 use prometheus::{TEXT_FORMAT, TextEncoder};
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::list::{FindingList, Origin};
 use walpost_core::severity::Severity;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_postgres::admin::usage::{SlotUsage, Usage};
 
-use super::findings::Shown;
 use super::guard::Assessment;
 use super::health::{Health, Limits, evaluate, has_lasted};
 use super::lag::behind;
 use super::process::{self, Process};
 use super::status::{Phase, Snapshot};
 use super::takeover::Role;
-use crate::report::Events;
+use crate::report::{Events, Precision};
 
 /// The media type of [`render`]'s text.
 pub(crate) const CONTENT_TYPE: &str = TEXT_FORMAT;
@@ -155,7 +155,8 @@ impl<'a> Facts<'a> {
             let is_lower_bound = self.snapshot.link.as_ref().is_some_and(|StreamSnapshot { view, .. }| {
                 !view.wants_frames && pending < Some(2 * view.pending.records as u64)
             });
-            return Events { pending, dlq, is_lower_bound, is_estimate: true, ..Events::default() };
+            let precision = if is_lower_bound { Precision::LowerBound } else { Precision::Estimate };
+            return Events { pending, dlq, precision, ..Events::default() };
         };
         let counts = Events::of_table(poll.dead_rows, poll.retrying_rows.unwrap_or(0), poll.parked_rows);
         Events { pending: pending.map(|_| self.snapshot.new_rows), ..counts }
@@ -186,17 +187,19 @@ impl<'a> Facts<'a> {
         guard.into_iter().chain(reconciliation.map(|problem| Finding::of(Severity::Warning, "", problem))).collect()
     }
 
-    pub(crate) fn findings(&self) -> Vec<Shown> {
+    /// Returns the findings without the reasons and the warnings, which `/readyz` lists apart.
+    pub(crate) fn findings(&self) -> FindingList {
         self.snapshot.findings.all()
     }
 
     /// Returns every lasting condition: the findings, the warnings, and the reasons that are not a passing state.
-    fn conditions(&self) -> Vec<Finding> {
-        let mut conditions = self.reasons().to_vec();
-        conditions.retain(|reason| has_lasted(reason, self.snapshot, self.now, self.about.limits));
-        conditions.extend(self.warnings());
-        conditions.extend(self.findings().into_iter().map(|shown| shown.finding));
-        conditions
+    fn conditions(&self) -> FindingList {
+        let has_lasted = |reason: &&Finding| has_lasted(reason, self.snapshot, self.now, self.about.limits);
+        let mut list = self.findings();
+        list.add(Origin::Reason, self.reasons().iter().filter(has_lasted).cloned());
+        // The shipped alerts expect these as warnings.
+        list.add(Origin::Condition, self.warnings());
+        list
     }
 
     fn slot(&self) -> Option<&SlotUsage> {

@@ -16,6 +16,8 @@ use hyper::header::HeaderValue;
 use sha2::{Digest as _, Sha256};
 use walpost_core::codes;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::list::Origin;
+use walpost_core::problem::subject::Subject;
 use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::Usage;
 
@@ -24,7 +26,7 @@ use self::history::History;
 use self::report::{DeadLetters, Details, Gauges, Level, Report};
 use super::metrics::{About, Facts};
 use super::status::Snapshot;
-use crate::report::{self as words, Events, Relay, Route, Wal};
+use crate::report::{self as words, Events, Movement, Relay, Route, Wal};
 
 /// The route that serves the [`Report`].
 pub(crate) const DATA_PATH: &str = "/status.json";
@@ -114,11 +116,12 @@ pub(super) fn report(inputs: &Inputs<'_>) -> Report {
 }
 
 fn in_words(inputs: &Inputs<'_>) -> words::Report {
-    let (mut findings, state) = problems::collect(inputs.facts);
+    let (mut list, state) = problems::collect(inputs.facts);
     let events = events(inputs);
     if let Some(route) = inputs.route.filter(|_| inputs.is_polling && events.parked() > 0) {
-        findings.push(events.blocked_keys(format!("outbox {}", route.source())));
+        list.add(Origin::Condition, [events.blocked_keys(Subject::other(format!("outbox {}", route.source())))]);
     }
+    let mut findings = list.to_vec();
     if !inputs.has_details {
         findings = findings.iter().map(problems::without_details).collect();
     }
@@ -154,8 +157,8 @@ fn events(inputs: &Inputs<'_>) -> Events {
             events.pending = None;
         }
         events.oldest = facts.oldest_pending_seconds().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        events.is_stopped = snapshot.pauses.relay.is_some();
-        events.is_retrying = facts.circuit_breaker() != "closed" && !events.is_stopped;
+        let is_paused = snapshot.pauses.relay.is_some();
+        events.movement = if is_paused { Movement::Stopped } else { Movement::of_breaker(facts.circuit_breaker()) };
     }
     events
 }

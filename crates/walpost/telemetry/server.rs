@@ -28,9 +28,10 @@ use tokio::sync::Semaphore;
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::list::{FindingList, Listed, Origin};
 
 use self::access::{Access, Policy};
-use super::findings::{Detail, List, Shown, severity_name};
+use super::findings::{Detail, List, severity_name};
 use super::metrics::{self, About, Facts};
 use super::page::dead_letters::ListingCache;
 use super::page::history::{self, History};
@@ -212,7 +213,7 @@ impl Handler {
             "reasons": all_visible(facts.reasons(), access),
             "circuit_breaker": facts.circuit_breaker(),
             "warnings": all_visible(&warnings, access),
-            "findings": Vec::from_iter(findings.iter().map(|shown| summary(&shown.finding, access))),
+            "findings": Vec::from_iter(findings.iter().map(|finding| summary(finding, access))),
         });
         if access == Access::Unauthorized {
             body["restricted"] = json!(true);
@@ -268,14 +269,17 @@ fn all_visible(findings: &[Finding], access: Access) -> Vec<String> {
 }
 
 fn summary(finding: &Finding, access: Access) -> serde_json::Value {
-    json!({ "severity": severity_name(finding.severity), "message": visible(finding, access) })
+    json!({ "severity": severity_name(finding.severity()), "message": visible(finding, access) })
 }
 
 /// Returns the entries of the three lists with their parts, for `walpost status`.
-fn details(reasons: &[Finding], warnings: &[Finding], findings: &[Shown]) -> Vec<Detail> {
+fn details(reasons: &[Finding], warnings: &[Finding], findings: &FindingList) -> Vec<Detail> {
     let mut details = Vec::from_iter(reasons.iter().map(|reason| Detail::new(List::Reasons, reason, false)));
     details.extend(warnings.iter().map(|warning| Detail::new(List::Warnings, warning, false)));
-    details.extend(findings.iter().map(|shown| Detail::new(List::Findings, &shown.finding, shown.is_rechecked)));
+    for Listed { finding, origin } in findings.entries() {
+        let is_rechecked = matches!(origin, Origin::Check { is_rechecked: true } | Origin::Earlier);
+        details.push(Detail::new(List::Findings, finding, is_rechecked));
+    }
     details
 }
 

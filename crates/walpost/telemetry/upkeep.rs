@@ -9,6 +9,7 @@ use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime};
+use walpost_core::problem::subject::Subject;
 use walpost_core::time::Moment;
 
 use super::findings::raise_once;
@@ -30,7 +31,7 @@ pub(crate) struct Upkeep {
 
 impl Upkeep {
     /// Follows a job that has no code of its own. `message` says what fails, and what follows from that.
-    pub(crate) fn new(settings: &Settings, status: &SharedStatus, subject: &str, message: &str) -> Self {
+    pub(crate) fn new(settings: &Settings, status: &SharedStatus, subject: impl Into<Subject>, message: &str) -> Self {
         let hint = "the relay retries; check the role's privileges and connection limit, and pg_locks";
         Self::of(settings, status, Finding::warning(codes::UPKEEP_FAILED, subject, message, hint))
     }
@@ -43,7 +44,7 @@ impl Upkeep {
     /// Records one run.
     pub(crate) fn record(&mut self, outcome: Result<(), Problem>) {
         let Err(reason) = outcome else { return self.end() };
-        tracing::debug!(subject = self.finding.subject, %reason, "{}", self.finding.what);
+        tracing::debug!(subject = self.finding.subject.to_string(), %reason, "{}", self.finding.what);
         if self.status.lock().link.is_none() {
             return self.end();
         }

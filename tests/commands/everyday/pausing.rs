@@ -149,6 +149,29 @@ fn pause_outlasts_the_loss_of_the_privilege_to_read_it() {
 }
 
 #[test]
+fn damaged_pause_does_not_count_as_none() {
+    for mode in MODES {
+        let shop = start(mode);
+        call(&shop, "pause").assert_success();
+        shop.insert(ORDERS, "k", "1").unwrap();
+        let set_topics = |json: &str| {
+            let update = format!(
+                "UPDATE walpost.destination SET place = jsonb_set(place::jsonb, '{{pause_1,topics}}', '{json}')::text
+                 WHERE starts_with(source, 'notes of ')"
+            );
+            shop.sql(Role::Administrator, &update).unwrap();
+        };
+        set_topics("7");
+        assert_ne!(call(&shop, "wait --timeout 5s").code(), Some(0));
+        call(&shop, "status").assert_said(10, &["[schema_incomplete] … pause_1 … damaged"]);
+        assert_eq!(values(&shop, ORDERS), [""; 0]);
+        set_topics("{}");
+        call(&shop, "resume").assert_success();
+        eventually("the event", || values(&shop, ORDERS) == ["1"]);
+    }
+}
+
+#[test]
 fn running_relay_waits_while_it_cannot_read_the_pauses() {
     for mode in MODES {
         let shop = start(mode);

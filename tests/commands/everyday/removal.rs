@@ -131,7 +131,9 @@ fn a_staging_copy_sends_only_its_own_events() {
         fs::write(shell.directory().join("staging.toml"), staging.to_string()).unwrap();
         follow(&shell, "removal", "Make a staging copy");
         if mode == Mode::Poll {
-            shell.run("walpost init -c staging.toml $(walpost check -c staging.toml | grep -o -- '--confirm sink-[0-9a-f]*')");
+            shell.run(
+                "walpost init -c staging.toml $(walpost check -c staging.toml | grep -o -- '--confirm sink-[0-9a-f]*')",
+            );
         }
 
         shell.run(&format!(

@@ -5,6 +5,7 @@ use aws_sdk_sns::error::{BuildError, ProvideErrorMetadata as _};
 use aws_sdk_sns::operation::list_subscriptions_by_topic::ListSubscriptionsByTopicOutput;
 use aws_sdk_sns::types::{MessageAttributeValue, PublishBatchRequestEntry};
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_sink::{Pending, SendError, Subscribers, unsafe_setting};
 
 use super::entry::{ATTRIBUTE_TYPE, Entry};
@@ -36,7 +37,7 @@ impl Api for Client {
                 Ok(answer) => answer,
                 Err(error) if error.code().is_some_and(classify::is_forbidden) => {
                     return Ok(Some(unsafe_setting(
-                        &target,
+                        Subject::other(&target),
                         "walpost may not check it",
                         "allow sns:ListSubscriptionsByTopic",
                     )));
@@ -69,7 +70,11 @@ impl Api for Client {
 fn risk(target: &str, listed: &ListSubscriptionsByTopicOutput) -> Option<Finding> {
     let mut endpoints = listed.subscriptions().iter().filter_map(|subscription| subscription.endpoint());
     let standard = endpoints.find(|endpoint| target.ends_with(".fifo") && !endpoint.ends_with(".fifo"))?;
-    Some(unsafe_setting(target, &format!("its subscriber {standard} does not keep the order"), "use a FIFO queue"))
+    Some(unsafe_setting(
+        Subject::other(target),
+        &format!("its subscriber {standard} does not keep the order"),
+        "use a FIFO queue",
+    ))
 }
 
 fn convert(index: usize, entry: Entry) -> Result<PublishBatchRequestEntry, BuildError> {

@@ -4,6 +4,7 @@ use aws_sdk_sqs::Client;
 use aws_sdk_sqs::error::{BuildError, ProvideErrorMetadata as _};
 use aws_sdk_sqs::types::{MessageAttributeValue, QueueAttributeName, SendMessageBatchRequestEntry};
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_sink::{Pending, SHORT_RETENTION_SECONDS, SendError, unsafe_setting};
 
 use super::entry::{ATTRIBUTE_TYPE, Entry};
@@ -35,7 +36,7 @@ impl Api for Client {
                 Ok(answer) => answer.attributes.unwrap_or_default(),
                 Err(error) if error.code().is_some_and(classify::is_forbidden) => {
                     return Ok(Some(unsafe_setting(
-                        &target,
+                        Subject::other(&target),
                         "walpost may not check it",
                         "allow sqs:GetQueueAttributes",
                     )));
@@ -47,7 +48,7 @@ impl Api for Client {
                 return Ok(None);
             };
             let warning = format!("it drops an event that is not consumed within {seconds} seconds");
-            Ok(Some(unsafe_setting(&target, &warning, "raise its MessageRetentionPeriod")))
+            Ok(Some(unsafe_setting(Subject::other(&target), &warning, "raise its MessageRetentionPeriod")))
         })
     }
 }

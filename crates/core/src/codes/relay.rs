@@ -40,8 +40,8 @@ section! {
         "A running instance has another name, destination or filter, which is normal during an update.";
     SINK_RECORDED = "sink_recorded": "The relay has a new destination. Earlier events are not published again.";
     SCHEMA_INCOMPLETE = "schema_incomplete" (Lasting):
-        "One of [the relay's tables](database-details.md#the-relay-needs-all-its-tables) is missing or not writable, \
-         so it publishes nothing. Run the hint's command.";
+        "One of [the relay's tables](database-details.md#the-relay-needs-all-its-tables) is missing, damaged or not \
+         writable, so it publishes nothing. Run the hint's command.";
     SUPPORT_TABLE_MISSING = "support_table_missing" (Lasting):
         "A command needs one of walpost's tables, or the relay runs \
          [without some](database-details.md#the-relay-needs-all-its-tables). Run `walpost init`.";

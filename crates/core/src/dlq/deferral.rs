@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use crate::codes;
 use crate::problem::Problem;
+use crate::problem::subject::Subject;
 use crate::table::TableName;
 
 /// The start of a deferred row's stored reason.
@@ -97,7 +98,8 @@ impl Deferred {
     /// Returns it as a problem, whose stored line [`from_stored`](Self::from_stored) reads.
     #[must_use]
     pub fn problem(&self) -> Problem {
-        let closed = Problem::new(codes::ROW_DEFERRED, format!("{} is closed", self.route())).about(self.route());
+        let closed = Problem::new(codes::ROW_DEFERRED, format!("{} is closed", self.route()))
+            .about(Subject::other(self.route()));
         match self {
             Self::Route { cause, .. } => closed.because(cause),
             Self::Unlisted { .. } => closed.cause("the file of the active instance does not list it"),

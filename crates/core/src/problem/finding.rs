@@ -5,15 +5,16 @@ use std::ops::{Deref, DerefMut};
 
 use super::Problem;
 use super::hint::Hint;
+use super::subject::Subject;
 use crate::codes::Code;
 use crate::severity::Severity;
 
 /// A problem, and how serious it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// How serious it is.
-    pub severity: Severity,
-    /// What is wrong. Its subject is empty for the relay as a whole.
+    /// Only the [list](super::list) can raise it, so that all views agree about what stops the relay.
+    pub(super) severity: Severity,
+    /// What is wrong.
     pub problem: Problem,
 }
 
@@ -22,7 +23,7 @@ impl Finding {
     pub fn new(
         severity: Severity,
         code: Code,
-        subject: impl Into<String>,
+        subject: impl Into<Subject>,
         what: impl Into<String>,
         hint: impl Into<Hint>,
     ) -> Self {
@@ -30,22 +31,22 @@ impl Finding {
     }
 
     /// Creates a finding that stops delivery or loses events.
-    pub fn error(code: Code, subject: impl Into<String>, what: impl Into<String>, hint: impl Into<Hint>) -> Self {
+    pub fn error(code: Code, subject: impl Into<Subject>, what: impl Into<String>, hint: impl Into<Hint>) -> Self {
         Self::new(Severity::Error, code, subject, what, hint)
     }
 
     /// Creates a finding about a risk, or about upkeep that fails.
-    pub fn warning(code: Code, subject: impl Into<String>, what: impl Into<String>, hint: impl Into<Hint>) -> Self {
+    pub fn warning(code: Code, subject: impl Into<Subject>, what: impl Into<String>, hint: impl Into<Hint>) -> Self {
         Self::new(Severity::Warning, code, subject, what, hint)
     }
 
     /// Creates an informational finding.
-    pub fn note(code: Code, subject: impl Into<String>, what: impl Into<String>, hint: impl Into<Hint>) -> Self {
+    pub fn note(code: Code, subject: impl Into<Subject>, what: impl Into<String>, hint: impl Into<Hint>) -> Self {
         Self::new(Severity::Note, code, subject, what, hint)
     }
 
     /// Gives a problem a severity and a subject.
-    pub fn of(severity: Severity, subject: impl Into<String>, problem: impl Into<Problem>) -> Self {
+    pub fn of(severity: Severity, subject: impl Into<Subject>, problem: impl Into<Problem>) -> Self {
         Self { severity, problem: problem.into().about(subject) }
     }
 
@@ -77,6 +78,18 @@ impl Finding {
     #[must_use]
     pub fn of_topic(self, topic: &str) -> Self {
         Self { problem: self.problem.of_topic(topic), ..self }
+    }
+
+    /// Lowers its severity, for a reader to whom it matters less.
+    #[must_use]
+    pub fn at_most(self, highest: Severity) -> Self {
+        Self { severity: self.severity.min(highest), ..self }
+    }
+
+    /// Returns how serious it is.
+    #[must_use]
+    pub fn severity(&self) -> Severity {
+        self.severity
     }
 
     /// Returns whether it stops delivery or loses events.

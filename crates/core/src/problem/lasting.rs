@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::finding::Finding;
+use super::subject::Subject;
 use crate::codes::Code;
 use crate::severity::Severity;
 pub use crate::{log_finding, raise};
@@ -34,7 +35,7 @@ pub trait Findings: Send + Sync {
     fn show(&self, finding: Finding, lifetime: Lifetime);
 
     /// Removes the finding with this code and subject, if there is one.
-    fn clear(&self, code: Code, subject: &str);
+    fn clear(&self, code: Code, subject: &Subject);
 }
 
 static FINDINGS: OnceLock<Box<dyn Findings>> = OnceLock::new();
@@ -66,12 +67,12 @@ pub fn show(finding: Finding, lifetime: Lifetime) {
 
 /// Shows a weak setting that is already logged. It becomes a note, because the operator may have chosen it.
 pub fn show_setting(finding: Finding, lifetime: Lifetime) {
-    show(Finding { severity: Severity::Note, ..finding }, lifetime);
+    show(finding.at_most(Severity::Note), lifetime);
 }
 
 /// Reports that a condition has ended.
-pub fn clear(code: Code, subject: &str) {
+pub fn clear(code: Code, subject: impl Into<Subject>) {
     if let Some(findings) = FINDINGS.get() {
-        findings.clear(code, subject);
+        findings.clear(code, &subject.into());
     }
 }

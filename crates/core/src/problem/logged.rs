@@ -1,51 +1,46 @@
-//! Passes a problem to the log for people, which needs its parts, although a log event has only text.
+//! Attaches typed values to the fields of a log event, for the log for people.
 //!
-//! A subscriber handles an event on the thread that logs it, so the problem waits in a variable of that thread.
+//! `tracing` passes only text and numbers to a subscriber, with one exception: an error, which the subscriber can
+//! downcast. So a value travels as an error whose text is that of the field.
 
-use std::cell::RefCell;
+use std::error::Error;
+use std::fmt;
 
 use super::Problem;
 
-thread_local! {
-    static FINDING: RefCell<Option<Problem>> = const { RefCell::new(None) };
-    static REASON: RefCell<Option<Problem>> = const { RefCell::new(None) };
-}
-
-/// Exists while a whole problem is being logged.
 #[derive(Debug)]
-pub struct Logged(());
+struct Attached<T> {
+    text: String,
+    value: T,
+}
 
-impl Logged {
-    /// Makes the problem available until the result is dropped.
-    #[must_use]
-    pub fn begin(problem: &Problem) -> Self {
-        FINDING.set(Some(problem.clone()));
-        Self(())
-    }
-
-    /// Returns the problem that this thread is logging, if there is one.
-    #[must_use]
-    pub fn problem() -> Option<Problem> {
-        FINDING.with_borrow(Clone::clone)
+impl<T> fmt::Display for Attached<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
     }
 }
 
-impl Drop for Logged {
-    fn drop(&mut self) {
-        FINDING.set(None);
-    }
+impl<T: fmt::Debug> Error for Attached<T> {}
+
+/// Returns the value of a field that reads as `text`, and carries `value`.
+pub fn attach<T: fmt::Debug + 'static>(text: impl Into<String>, value: T) -> Box<dyn Error> {
+    Box::new(Attached { text: text.into(), value })
 }
 
-/// Returns the value of a log event's field `reason`.
-pub fn reason(problem: impl Into<Problem>) -> String {
-    let problem = problem.into();
-    let text = problem.to_string();
-    REASON.set(Some(problem));
-    text
-}
-
-/// Returns the problem of which [`reason`] has made this text.
+/// Returns what a field carries, if it has this type.
 #[must_use]
-pub fn take_reason(text: &str) -> Option<Problem> {
-    REASON.take().filter(|problem| problem.to_string() == text)
+pub fn attached<'a, T: fmt::Debug + 'static>(field: &'a (dyn Error + 'static)) -> Option<&'a T> {
+    field.downcast_ref::<Attached<T>>().map(|attached| &attached.value)
+}
+
+/// Returns the value of the field `code`, for an event that reports this problem.
+#[must_use]
+pub fn code(problem: &Problem) -> Box<dyn Error> {
+    attach(problem.code.name(), problem.clone())
+}
+
+/// Returns the value of the field `reason`.
+pub fn reason(problem: impl Into<Problem>) -> Box<dyn Error> {
+    let problem = problem.into();
+    attach(problem.to_string(), problem)
 }

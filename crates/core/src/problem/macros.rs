@@ -6,8 +6,8 @@
 macro_rules! log_finding {
     (@at $level:ident, $finding:ident $(, $($fields:tt)+)?) => {
         ::tracing::$level!(
-            code = $finding.code.name(),
-            subject = (!$finding.subject.is_empty()).then_some($finding.subject.as_str()),
+            code = $crate::problem::logged::code($finding),
+            subject = (!$finding.subject.is_relay()).then(|| $finding.subject.to_string()),
             $($($fields)+,)?
             reason = $finding.cause.as_ref().map(ToString::to_string),
             remedy = (!$finding.hint.is_empty()).then(|| $finding.hint.to_string()),
@@ -18,8 +18,7 @@ macro_rules! log_finding {
     ($finding:expr $(, $($fields:tt)+)?) => {{
         use $crate::severity::Severity;
         let finding: &$crate::problem::finding::Finding = $finding;
-        let _logged = $crate::problem::logged::Logged::begin(finding);
-        match finding.severity {
+        match finding.severity() {
             Severity::Error => $crate::log_finding!(@at error, finding $(, $($fields)+)?),
             Severity::Warning => $crate::log_finding!(@at warn, finding $(, $($fields)+)?),
             Severity::Note => $crate::log_finding!(@at info, finding $(, $($fields)+)?),

@@ -8,8 +8,9 @@ use std::time::Duration;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 
-use super::topic_configs::{self, alter_command, subject_of, value_of};
+use super::topic_configs::{self, alter_command, value_of};
 use crate::settings::Settings;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,12 +51,12 @@ pub(crate) fn too_few_replicas(
     let hint = Hint::new("add replicas with kafka-reassign-partitions.sh, or run: ").shell(lower);
     let code = codes::TOPIC_TOO_FEW_REPLICAS;
     Some(if is_before_3_6(setting) {
-        Finding::error(code, subject_of(topic), format!("{facts}, so the topic takes no record"), hint)
+        Finding::error(code, Subject::topic(topic), format!("{facts}, so the topic takes no record"), hint)
     } else {
         let message = format!(
             "{facts}. Kafka 3.7 and later then wait only for the existing replicas, and older brokers take no record"
         );
-        Finding::warning(code, subject_of(topic), message, hint)
+        Finding::warning(code, Subject::topic(topic), message, hint)
     })
 }
 
@@ -104,7 +105,7 @@ mod tests {
             (KAFKA_3_6, 2, None),
         ] {
             let finding = too_few_replicas(&settings, "orders", replicas, &described(names));
-            assert_eq!(finding.map(|finding| finding.severity), expected, "{names:?} {replicas}");
+            assert_eq!(finding.map(|finding| finding.severity()), expected, "{names:?} {replicas}");
         }
     }
 }

@@ -39,8 +39,3 @@ pub(crate) fn alter_command(settings: &Settings, topic: &str, change: &str) -> S
         settings.servers_argument()
     )
 }
-
-/// Returns the subject of a finding about a topic.
-pub(crate) fn subject_of(topic: &str) -> String {
-    format!("topic \"{topic}\"")
-}

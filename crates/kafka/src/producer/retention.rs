@@ -17,6 +17,7 @@ use walpost_core::port::Refusal;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{Lifetime, raise};
+use walpost_core::problem::subject::Subject;
 use walpost_core::record::Header;
 
 use super::Producer;
@@ -25,7 +26,7 @@ use crate::client::Client;
 use crate::client::classify::now_ms;
 use crate::client::inbox::Slot;
 use crate::client::message::{Message, TIMESTAMP_HEADER};
-use crate::client::topic_configs::{alter_command, subject_of};
+use crate::client::topic_configs::alter_command;
 use crate::settings::{Redating, Settings};
 
 /// A record is fresh up to this age.
@@ -176,7 +177,7 @@ impl RetentionWatch {
 
 fn warn(settings: &Settings, topic: &str, age: Duration, expiry: Expiry) {
     let age_ms = age.as_millis();
-    let subject = subject_of(topic);
+    let subject = Subject::topic(topic);
     let remedy = Hint::new("raise retention.ms, or make the topic use the broker's clock: ")
         .shell(alter_command(settings, topic, "message.timestamp.type=LogAppendTime"))
         .text(". Records that Kafka has already deleted must be published again");

@@ -13,6 +13,7 @@ use walpost_core::port::{Refusal, Ticket};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, raise};
+use walpost_core::problem::subject::Subject;
 use walpost_core::record::Record;
 use walpost_core::severity::Severity;
 
@@ -23,7 +24,6 @@ use super::{Producer, Reported};
 use crate::client::classify::{self, Undelivered};
 use crate::client::inbox::{DeliveryError, Report, Slot};
 use crate::client::message::Message;
-use crate::client::topic_configs::subject_of;
 
 /// How long a partition must be stalled before it is logged.
 const STALL_LOG_DELAY: Duration = Duration::from_secs(5);
@@ -264,7 +264,7 @@ impl Producer {
     fn report_stall(&mut self, now: Instant) {
         let Some((topic, partition, stuck_since)) = self.batcher.stalled() else {
             if let Some(subject) = self.stalled_topic.take() {
-                lasting::clear(codes::PARTITION_STALLED, &subject);
+                lasting::clear(codes::PARTITION_STALLED, subject);
             }
             return;
         };
@@ -274,7 +274,7 @@ impl Producer {
         }
         self.stall_logged_at = Some(now);
         let topic: &str = self.counts.name(topic);
-        let subject = subject_of(topic);
+        let subject = Subject::topic(topic);
         // A leader election can stall a partition for some seconds.
         let severity = if age < STALL_LOG_INTERVAL { Severity::Warning } else { Severity::Error };
         let message = format!(

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use rdkafka::producer::Producer as _;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 
 use crate::client::Client;
 use crate::settings::Settings;
@@ -89,7 +90,12 @@ pub(super) fn ended_early(id: &str) -> Finding {
     let message = "Kafka rejected a record with INVALID_TXN_STATE, so its transaction had ended before walpost ended \
                    it. If that was a commit, consumers get the transaction's events twice";
     let hint = "look for duplicates from this time, and check whether a proxy in front of the brokers repeats requests";
-    Finding::warning(codes::TRANSACTION_ENDED_EARLY, format!("transactional id \"{id}\""), message, hint)
+    Finding::warning(
+        codes::TRANSACTION_ENDED_EARLY,
+        Subject::other(format!("transactional id \"{id}\"")),
+        message,
+        hint,
+    )
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::Class;
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
+use walpost_core::problem::subject::Subject;
 use walpost_core::record::{Header, Headers, Record};
 use walpost_core::severity::Severity;
 use walpost_kafka::{Producer, Settings, check};
@@ -485,8 +486,8 @@ async fn check_reports_missing_topics_invalid_names_and_single_replicas() {
     let topics = ["orders", "lost", "a b"].map(str::to_owned);
     let findings = check::findings(&settings(&cluster, &[]), &topics).await;
     let about = |topic: &str, severity| {
-        let subject = format!("topic \"{topic}\"");
-        findings.iter().find(|finding| finding.subject == subject && finding.severity == severity)
+        let subject = Subject::topic(topic);
+        findings.iter().find(|finding| finding.subject == subject && finding.severity() == severity)
     };
     assert!(about("orders", Severity::Warning).unwrap().to_string().contains("[topic_single_replica]"), "{findings:?}");
     assert!(about("orders", Severity::Error).is_none(), "{findings:?}");
@@ -499,7 +500,7 @@ async fn check_reports_unreachable_brokers_in_time() {
     let settings = Settings::from_properties([("bootstrap.servers", "127.0.0.1:9")], LIMITS).unwrap();
     let findings = timeout(Duration::from_secs(30), check::findings(&settings, &["orders".to_owned()])).await.unwrap();
     assert_eq!(findings.len(), 1, "{findings:?}");
-    assert_eq!(findings[0].severity, Severity::Error);
+    assert_eq!(findings[0].severity(), Severity::Error);
     assert!(findings[0].to_string().contains("127.0.0.1:9"), "{findings:?}");
 }
 

@@ -23,8 +23,8 @@ async fn check_creates_no_topic_even_if_the_producer_may() {
     let settings = settings(&cluster, &[("allow.auto.create.topics", "true")]);
     let findings = check::findings(&settings, &["missing".to_owned()]).await;
 
-    let about_topic = findings.iter().filter(|finding| finding.subject.contains("\"missing\""));
-    assert_eq!(about_topic.map(|finding| finding.severity).collect::<Vec<_>>(), [Severity::Warning], "{findings:?}");
+    let about_topic = findings.iter().filter(|finding| finding.subject.to_string().contains("\"missing\""));
+    assert_eq!(about_topic.map(|finding| finding.severity()).collect::<Vec<_>>(), [Severity::Warning], "{findings:?}");
     let consumer: BaseConsumer =
         ClientConfig::new().set("bootstrap.servers", cluster.bootstrap_servers()).create().unwrap();
     let metadata = consumer.fetch_metadata(None, TIMEOUT).unwrap();

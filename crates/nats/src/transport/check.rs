@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::quoting::shell_word;
 use walpost_core::severity::Severity;
 use walpost_sink::{
@@ -31,7 +32,7 @@ pub(super) async fn findings(jetstream: &JetStream, topics: &[String]) -> Result
     let needed = topics.iter().filter(|topic| is_subject(topic) && !options.exempt.contains(topic));
     for subject in needed.flat_map(|topic| options.subjects.all(topic)).collect::<BTreeSet<_>>() {
         if let Subscribers::Absent(error) = interest::subscribers(&jetstream.session, &subject).await? {
-            findings.push(Finding::of(Severity::Error, format!("subject {subject}"), error.message));
+            findings.push(Finding::of(Severity::Error, Subject::other(format!("subject {subject}")), error.message));
         }
     }
     Ok(findings)
@@ -82,14 +83,14 @@ async fn check_streams(
         if streams.is_empty() {
             let remedy =
                 Hint::new("add it to a stream, or run: ").shell(create_command(&jetstream.options.servers, subject));
-            findings.push(closed_route(&format!("subject {subject}"), "no stream has it", remedy));
+            findings.push(closed_route(Subject::other(format!("subject {subject}")), "no stream has it", remedy));
         }
         for stream in streams {
             topics_by_stream.entry(stream).or_default().push(subject);
         }
     }
     for (name, topics) in topics_by_stream {
-        let subject = format!("stream {name}");
+        let subject = Subject::other(format!("stream {name}"));
         let info = session.stream_info(&name).await?;
         let config = &info["config"];
         if config["discard"] == "new" && is_full(config, &info["state"]) {
@@ -100,7 +101,11 @@ async fn check_streams(
         {
             for topic in topics {
                 if session.subject_messages(&name, topic).await? >= limit {
-                    findings.push(blocked(&format!("subject {topic}"), "it is full", "raise max_msgs_per_subject"));
+                    findings.push(blocked(
+                        Subject::other(format!("subject {topic}")),
+                        "it is full",
+                        "raise max_msgs_per_subject",
+                    ));
                 }
             }
         }

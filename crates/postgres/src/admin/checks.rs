@@ -15,18 +15,21 @@ pub use tables::{filters, unreferable};
 use walpost_core::codes::{self, Code};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 
-use crate::admin::inspect::{Inspection, OutboxSubject, OwnTable, Publication, PublishedTable, Role, Server, Subject};
+use crate::admin::inspect::{
+    Inspection, OutboxSubject, OwnTable, Publication, PublishedTable, RelaySubject, Role, Server,
+};
 use crate::admin::publication_change::PublicationChange;
 use crate::admin::publication_sql;
 use crate::client::identifier::{quote_identifier, quote_table};
 
 /// Returns all findings for an inspection, the most severe first.
 #[must_use]
-pub fn findings(inspection: &Inspection, subject: &Subject) -> Vec<Finding> {
+pub fn findings(inspection: &Inspection, subject: &RelaySubject) -> Vec<Finding> {
     let mut found = Vec::new();
     server(&inspection.server, &mut found);
     capacity(inspection, &mut found);
@@ -35,7 +38,7 @@ pub fn findings(inspection: &Inspection, subject: &Subject) -> Vec<Finding> {
     dead_letter_table(inspection, subject, &mut found);
     publications(inspection, subject, &mut found);
     tables::tables(inspection, subject.with_references, &mut found);
-    found.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    found.sort_by_key(|finding| std::cmp::Reverse(finding.severity()));
     found
 }
 
@@ -194,12 +197,12 @@ fn role(inspection: &Inspection, found: &mut Vec<Finding>) {
 }
 
 /// Checks the privileges on the checkpoint table. The startup comparison reports a missing table.
-fn checkpoint_table(inspection: &Inspection, subject: &Subject, found: &mut Vec<Finding>) {
+fn checkpoint_table(inspection: &Inspection, subject: &RelaySubject, found: &mut Vec<Finding>) {
     let Some(table) = inspection.checkpoint_table.as_ref().filter(|_| subject.with_checkpoint_table) else { return };
     found.extend(denied(codes::CHECKPOINT_TABLE_DENIED, "walpost.checkpoint", table, &inspection.role));
 }
 
-fn dead_letter_table(inspection: &Inspection, subject: &Subject, found: &mut Vec<Finding>) {
+fn dead_letter_table(inspection: &Inspection, subject: &RelaySubject, found: &mut Vec<Finding>) {
     const NAME: &str = "walpost.dead_letter";
     if !subject.with_dead_letter_table {
         return;
@@ -225,7 +228,7 @@ fn denied(code: Code, name: &str, table: &OwnTable, role: &Role) -> Option<Findi
         return None;
     }
     let message = format!("the role \"{}\" cannot read and write the table", role.name);
-    Some(Finding::error(code, name, message, Hint::grant_to(&role.name)))
+    Some(Finding::error(code, Subject::other(name), message, Hint::grant_to(&role.name)))
 }
 
 /// Whether the relay has lost its slot. `walpost init` then refuses to run, so a hint must not suggest it.
@@ -246,7 +249,7 @@ pub enum SlotCondition {
 pub fn unpublished_outbox(
     publications: &[Publication],
     missing: &[TableName],
-    subject: &Subject,
+    subject: &RelaySubject,
     slot: SlotCondition,
 ) -> Option<Finding> {
     let finding = match first_unpublished(publications, subject)? {
@@ -257,14 +260,14 @@ pub fn unpublished_outbox(
                 Hint::new("recreate the table (if it was renamed, rename it back or correct outbox.table), then run: ")
                     .walpost("init")
                     .text(", which publishes it");
-            Finding::error(codes::OUTBOX_TABLE_MISSING, format!("outbox {table}"), message, remedy)
+            Finding::error(codes::OUTBOX_TABLE_MISSING, Subject::outbox(table), message, remedy)
                 .also(missed_rows_hint())
         }
         Absent::Outbox(table) => {
             let message = "no publication in source.publication publishes inserts under this table's name, so its rows \
                            would be skipped";
             let remedy = publish_hint(table, publications, subject, slot);
-            Finding::error(codes::OUTBOX_NOT_PUBLISHED, format!("outbox {table}"), message, remedy)
+            Finding::error(codes::OUTBOX_NOT_PUBLISHED, Subject::outbox(table), message, remedy)
         }
     };
     Some(finding)
@@ -279,14 +282,14 @@ fn missed_rows_hint() -> Hint {
 ///
 /// No rows have been skipped, so no repair is needed.
 #[must_use]
-pub fn unprepared(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<Finding> {
+pub fn unprepared(publications: &[Publication], missing: &[TableName], subject: &RelaySubject) -> Option<Finding> {
     let absent = first_unpublished(publications, subject)?;
     if let Some(table) = missing.first() {
         let remedy =
             Hint::new("correct outbox.table, or create the reference table with: ").walpost("init --with-outbox");
         return Some(Finding::error(
             codes::OUTBOX_TABLE_MISSING,
-            format!("outbox {table}"),
+            Subject::outbox(table),
             "the table does not exist",
             remedy,
         ));
@@ -297,7 +300,7 @@ pub fn unprepared(publications: &[Publication], missing: &[TableName], subject: 
             let message = "no publication in source.publication publishes inserts under this table's name";
             Finding::error(
                 codes::OUTBOX_NOT_PUBLISHED,
-                format!("outbox {table}"),
+                Subject::outbox(table),
                 message,
                 publish_hint(table, publications, subject, SlotCondition::Usable),
             )
@@ -311,7 +314,7 @@ enum Absent<'a> {
     Outbox(&'a TableName),
 }
 
-fn first_unpublished<'a>(publications: &[Publication], subject: &'a Subject) -> Option<Absent<'a>> {
+fn first_unpublished<'a>(publications: &[Publication], subject: &'a RelaySubject) -> Option<Absent<'a>> {
     let missing = subject.publications.iter().find(|name| !publications.iter().any(|found| found.name == **name));
     if let Some(name) = missing {
         return Some(Absent::Publication(name));
@@ -324,7 +327,7 @@ fn first_unpublished<'a>(publications: &[Publication], subject: &'a Subject) -> 
 }
 
 /// Returns the hint for an outbox that none of these publications covers.
-fn publish_hint(outbox: &TableName, publications: &[Publication], subject: &Subject, slot: SlotCondition) -> Hint {
+fn publish_hint(outbox: &TableName, publications: &[Publication], subject: &RelaySubject, slot: SlotCondition) -> Hint {
     if let Some(publication) = publications.iter().find(|publication| !publication.inserts && publication.has(outbox)) {
         return Hint::new("run: ").sql(publication.publish_inserts_sql());
     }
@@ -345,9 +348,10 @@ fn publish_hint(outbox: &TableName, publications: &[Publication], subject: &Subj
 }
 
 /// Reports a missing publication. `known` lists the existing publications, and `read_by` is set if the slot exists.
-fn no_publication(name: &str, known: &[String], read_by: Option<&Subject>) -> Finding {
+fn no_publication(name: &str, known: &[String], read_by: Option<&RelaySubject>) -> Finding {
     let message = format!("the publication \"{name}\" does not exist");
-    let tables = |subject: &'_ Subject| subject.outboxes.iter().map(|outbox| outbox.table.clone()).collect::<Vec<_>>();
+    let tables =
+        |subject: &'_ RelaySubject| subject.outboxes.iter().map(|outbox| outbox.table.clone()).collect::<Vec<_>>();
     let remedy = read_by.map_or(Hint::run("init"), |subject| publication_sql::dropped_hint(name, &tables(subject)));
     let remedy = meant_or(name, known, "source.publication", remedy);
     Finding::error(codes::PUBLICATION_MISSING, "source.publication", message, remedy)
@@ -362,7 +366,7 @@ pub fn meant_or(name: &str, known: &[String], key: &str, remedy: Hint) -> Hint {
     }
 }
 
-fn publications(inspection: &Inspection, subject: &Subject, found: &mut Vec<Finding>) {
+fn publications(inspection: &Inspection, subject: &RelaySubject, found: &mut Vec<Finding>) {
     for name in &subject.publications {
         match inspection.publications.iter().find(|publication| publication.name == *name) {
             Some(publication) => self::publication(publication, found),
@@ -376,7 +380,7 @@ fn publications(inspection: &Inspection, subject: &Subject, found: &mut Vec<Find
 }
 
 fn publication(publication: &Publication, found: &mut Vec<Finding>) {
-    let subject = format!("publication \"{}\"", publication.name);
+    let subject = Subject::Publication(publication.name.as_str().into());
     if publication.all_tables {
         let remedy = Hint::new("if no other subscriber uses it, ").append(PublicationChange::OnlyOutboxes.hint());
         found.push(Finding::warning(codes::PUBLICATION_ALL_TABLES, &subject, publication_sql::ALL_TABLES_COST, remedy));

@@ -123,7 +123,7 @@ mod tests {
             let findings = crate::admin::checks::failover(&found, is_enabled);
             assert_eq!(findings.len(), expected.len(), "{found:?}");
             for (finding, (severity, part)) in findings.iter().zip(expected) {
-                assert_eq!(finding.severity, severity);
+                assert_eq!(finding.severity(), severity);
                 assert!(finding.to_string().contains(part) && !finding.hint.is_empty(), "{finding}");
             }
         }

@@ -38,7 +38,7 @@ use crate::client::sql::{Session, field};
 
 /// The objects to inspect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subject {
+pub struct RelaySubject {
     /// The slot.
     pub slot: SlotName,
     /// The publications, unquoted.
@@ -92,7 +92,11 @@ pub struct Inspection {
 /// # Errors
 /// The session has ended, or a catalog cannot be read. A failed replication connection is not an error, and is returned
 /// in [`Inspection::replication_refused`].
-pub async fn inspect(session: &Session, settings: &ConnectionSettings, subject: &Subject) -> Result<Inspection, Error> {
+pub async fn inspect(
+    session: &Session,
+    settings: &ConnectionSettings,
+    subject: &RelaySubject,
+) -> Result<Inspection, Error> {
     let replication = async {
         if session.is_observer() {
             return Ok(None);

@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 
 use super::inspect::Table;
@@ -61,5 +62,5 @@ pub async fn never_cleaned(
     };
     let hint = Hint::new("to let the relay remove published rows, set older_than under [retention], as in: ")
         .walpost("man --read retention");
-    Ok(Some(Finding::note(codes::OUTBOX_NEVER_CLEANED, format!("outbox {table}"), message, hint)))
+    Ok(Some(Finding::note(codes::OUTBOX_NEVER_CLEANED, Subject::outbox(table), message, hint)))
 }

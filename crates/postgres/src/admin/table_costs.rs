@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 
 use crate::catalog_sql::{for_each_table, partition_tree};
@@ -58,7 +59,7 @@ pub async fn total_bytes(session: &Session, table: &TableName) -> Result<u64, Er
 
 /// Returns a note for each random ID, and for a time column without an index.
 pub async fn table_costs(session: &Session, table: &TableName, time: Option<&str>) -> Result<Vec<Finding>, Error> {
-    let subject = format!("outbox {table}");
+    let subject = Subject::outbox(table);
     let quoted = quote_table(table);
     let mut notes = Vec::new();
     for row in session.query_prepared(COLUMNS, &[&table.schema, &table.table, &MIN_BYTES]).await? {

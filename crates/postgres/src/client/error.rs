@@ -118,6 +118,8 @@ pub enum Error {
         /// The value.
         value: String,
     },
+    /// A row in one of walpost's own tables does not have its format.
+    DamagedRecord(Box<Problem>),
     /// `source.aws_iam` or `source.google_iam` did not produce a token.
     LoginToken {
         /// Why not.
@@ -217,7 +219,7 @@ impl Error {
                 Problem::new(codes::POSTGRES_CONNECTION_FAILED, what).cause(chain(source.as_ref()))
             }
             Self::Server { phase, error } => error.problem(*phase),
-            Self::Tls(problem) => Problem::clone(problem),
+            Self::Tls(problem) | Self::DamagedRecord(problem) => Problem::clone(problem),
             Self::Authentication { reason } => {
                 let what = "PostgreSQL requires an authentication method that walpost does not support";
                 Problem::new(codes::POSTGRES_AUTH_UNSUPPORTED, what).cause(reason)

@@ -5,6 +5,9 @@
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+use walpost_core::problem::hint::Hint;
 
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
@@ -56,7 +59,7 @@ pub async fn load(session: &Session, source: &str) -> Result<Option<Destination>
     let Some(row) = session.query(QUERY, &[&source, &notes_of(source), &DETAILS]).await?.pop() else { return Ok(None) };
     let mut found = Destination { sink: field(&row, "sink")?, place: field(&row, "place")?, path: None, cluster: None };
     let details: Option<&str> = field(&row, "details")?;
-    if let Some(details) = details.and_then(|json| serde_json::from_str::<Details>(json).ok())
+    if let Some(details) = parse_note::<Details>(source, DETAILS, details)?
         && details.place == found.place
     {
         found.path = details.path;
@@ -99,7 +102,7 @@ pub async fn replace(
     Ok(!session.text_rows(&statements).await?.is_empty())
 }
 
-/// Returns a note of a source, if that is stored and readable.
+/// Returns a note of a source, if that is stored.
 pub async fn note<T: DeserializeOwned>(session: &Session, source: &str, name: &str) -> Result<Option<T>, Error> {
     if !RelayTable::Destination.is_usable(session).await? {
         return Ok(None);
@@ -114,8 +117,24 @@ pub(super) async fn read_note<T: DeserializeOwned>(
 ) -> Result<Option<T>, Error> {
     let query = "SELECT place::jsonb ->> $2::text AS note FROM walpost.destination WHERE source = $1";
     let Some(row) = session.query(query, &[&notes_of(source), &name]).await?.pop() else { return Ok(None) };
-    let note: Option<&str> = field(&row, "note")?;
-    Ok(note.and_then(|json| serde_json::from_str(json).ok()))
+    parse_note(source, name, field(&row, "note")?)
+}
+
+/// A note's name has its version, so one that does not fit its type is damaged. It must not count as absent, because it
+/// may be a pause.
+fn parse_note<T: DeserializeOwned>(source: &str, name: &str, json: Option<&str>) -> Result<Option<T>, Error> {
+    let Ok(note) = json.map(serde_json::from_str).transpose() else {
+        let removal = format!(
+            "UPDATE walpost.destination SET place = (place::jsonb - {})::text WHERE source = {}",
+            quote_literal(name),
+            quote_literal(&notes_of(source))
+        );
+        let hint = Hint::new("restore the row. To go on without what the note says, run: ").sql(removal);
+        let message = format!("the note {name} of the {source} is damaged");
+        let problem = Problem::new(codes::SCHEMA_INCOMPLETE, message).about("walpost.destination").hint(hint);
+        return Err(Error::DamagedRecord(Box::new(problem)));
+    };
+    Ok(note)
 }
 
 /// Returns each source that has a destination or a note, with this note if it is readable.

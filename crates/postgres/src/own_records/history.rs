@@ -1,11 +1,16 @@
 //! Stores the audit trail in `walpost.history`.
 
 pub mod deletes;
+pub mod facts;
+
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 use tokio_postgres::Row;
 use walpost_core::time::Timestamp;
 
+use self::facts::{Facts, MEMBER, progress_with};
+use super::earlier;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::server_time::ServerTime;
@@ -13,7 +18,10 @@ use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 
 const FORMAT_VERSION: i32 = 1;
 
-/// Ends the subject of an operation that was asked to stop. Its progress must stay as it is for earlier releases.
+const SELECT: &str = "SELECT *, progress ->> 'facts_1' AS facts FROM walpost.history";
+
+/// Ends the subject of an operation that was asked to stop. The progress of a fill has no room for that, because
+/// an instance of 0.8.0 recognizes an unfinished fill only by an equal progress.
 const STOPPED: &str = ", stopped by a signal";
 
 /// An operation that is about to start.
@@ -31,6 +39,8 @@ pub struct Start<'a> {
     pub operator: &'a str,
     /// For a prune, a time after that of every row that it removes.
     pub pruned_before: Option<Timestamp>,
+    /// What code needs to know about it.
+    pub facts: Option<&'a Facts>,
 }
 
 /// A recorded operation. Its JSON is the output of `walpost history --json`, so the names are stable.
@@ -50,6 +60,8 @@ pub struct Entry {
     /// Whether it was asked to stop.
     #[serde(skip)]
     pub was_stopped: bool,
+    #[serde(skip)]
+    pub facts: Option<Facts>,
 }
 
 /// Records the start of an operation, and returns its ID.
@@ -57,15 +69,16 @@ pub async fn begin(session: &Session, start: Start<'_>) -> Result<i64, Error> {
     let texts = [start.relay, start.operation, start.subject, start.operator].map(quote_literal).join(", ");
     let note = optional(start.note);
     let pruned_before = optional_time(start.pruned_before);
+    let progress = progress_with(start.facts);
     let statements = format!(
         "{BACKGROUND_WRITE};
-         INSERT INTO walpost.history (format_version, relay, operation, subject, operator, note, pruned_before)
-         VALUES ({FORMAT_VERSION}, {texts}, {note}, {pruned_before}) RETURNING id"
+         INSERT INTO walpost.history (format_version, relay, operation, subject, operator, note, pruned_before, progress)
+         VALUES ({FORMAT_VERSION}, {texts}, {note}, {pruned_before}, {progress}) RETURNING id"
     );
     session.text_row(&statements).await?.number(0)
 }
 
-/// Stores how far an operation has come. `progress` is JSON.
+/// Stores how far an operation has come. `progress` is JSON. An entry with facts keeps those instead.
 pub async fn update(
     session: &Session,
     id: i64,
@@ -77,7 +90,8 @@ pub async fn update(
     let statements = format!(
         "{BACKGROUND_WRITE};
          UPDATE walpost.history
-         SET events = {events}, progress = {progress}, finished_at = CASE WHEN {is_finished} THEN now() END
+         SET events = {events}, progress = CASE WHEN progress ? '{MEMBER}' THEN progress ELSE {progress} END,
+             finished_at = CASE WHEN {is_finished} THEN now() END
          WHERE id = {id} AND finished_at IS NULL"
     );
     session.execute_batch(&statements).await
@@ -112,7 +126,7 @@ pub async fn add_to_today(session: &Session, start: Start<'_>, events: u64) -> R
 pub async fn list(session: &Session, since: Option<Timestamp>, limit: i64) -> Result<Vec<Entry>, Error> {
     let since = optional_time(since);
     let query = format!(
-        "SELECT * FROM walpost.history WHERE (coalesce(finished_at, started_at) >= {since}) IS NOT FALSE
+        "{SELECT} WHERE (coalesce(finished_at, started_at) >= {since}) IS NOT FALSE
          ORDER BY id DESC LIMIT $1"
     );
     session.query(&query, &[&limit]).await?.iter().map(entry).collect()
@@ -129,7 +143,7 @@ pub async fn with_events(
 ) -> Result<Vec<Entry>, Error> {
     let since = optional_time(since);
     let query = format!(
-        "SELECT * FROM walpost.history
+        "{SELECT}
          WHERE relay = $1 AND operation = ANY ($2) AND (events > 0 OR finished_at IS NULL)
            AND (coalesce(finished_at, started_at) >= {since}) IS NOT FALSE
          ORDER BY id DESC LIMIT {limit}"
@@ -157,42 +171,50 @@ pub async fn mark_stopped(session: &Session, id: i64) -> Result<(), Error> {
 /// Looks for a relay's unfinished operations of one kind that have this progress. If there are any, returns how many of
 /// them were not asked to stop.
 pub async fn failures(session: &Session, relay: &str, operation: &str, progress: &str) -> Result<Option<i64>, Error> {
-    let query = "SELECT * FROM walpost.history
-                 WHERE (relay, operation, progress) = ($1, $2, $3::text::jsonb) AND finished_at IS NULL";
+    let query =
+        format!("{SELECT} WHERE (relay, operation, progress) = ($1, $2, $3::text::jsonb) AND finished_at IS NULL");
     let mut failures = None;
-    for row in session.query(query, &[&relay, &operation, &progress]).await? {
+    for row in session.query(&query, &[&relay, &operation, &progress]).await? {
         *failures.get_or_insert(0) += i64::from(!entry(&row)?.was_stopped);
     }
     Ok(failures)
 }
 
-/// Returns the newest entry of a relay's operation whose subject starts with this text.
-pub async fn latest(session: &Session, relay: &str, operation: &str, subject: &str) -> Result<Option<Entry>, Error> {
-    let query = "SELECT * FROM walpost.history WHERE (relay, operation) = ($1, $2) AND starts_with(subject, $3)
-                 ORDER BY started_at DESC, id DESC LIMIT 1";
-    session.query(query, &[&relay, &operation, &subject]).await?.first().map(entry).transpose()
+/// Returns the newest entry of a relay's operation.
+pub async fn latest(session: &Session, relay: &str, operation: &str) -> Result<Option<Entry>, Error> {
+    let query = format!("{SELECT} WHERE (relay, operation) = ($1, $2) ORDER BY started_at DESC, id DESC LIMIT 1");
+    session.query(&query, &[&relay, &operation]).await?.first().map(entry).transpose()
 }
 
-/// Returns the time before which a prune may have removed rows of a table. A prune's subject starts with that name.
-pub async fn pruned_before(session: &Session, table: &str) -> Result<Option<Timestamp>, Error> {
-    let query = "SELECT max(pruned_before) FROM walpost.history
-                 WHERE starts_with(subject, $1 || ', ') AND events IS DISTINCT FROM 0";
-    let time: Option<ServerTime> = session.query_value(query, &[&table]).await?;
-    Ok(time.map(|time| time.0))
+/// Returns the entries of a rare operation, of all relays, the newest first.
+pub async fn all_of(session: &Session, operation: &str) -> Result<Vec<Entry>, Error> {
+    let query = format!("{SELECT} WHERE operation = $1 ORDER BY started_at DESC, id DESC");
+    session.query(&query, &[&operation]).await?.iter().map(entry).collect()
 }
 
-/// Like [`pruned_before`], for several tables. It leaves out those without a prune.
-pub async fn pruned_tables(session: &Session, tables: &[String]) -> Result<Vec<(String, Timestamp)>, Error> {
-    // The equality lets the server use a hash join. It is not enough, because a name can contain the separator.
-    let query = "SELECT name, max(pruned_before) AS pruned_before FROM unnest($1::text[]) AS name
-                 JOIN walpost.history ON split_part(subject, ', ', 1) = split_part(name, ', ', 1)
-                 WHERE starts_with(subject, name || ', ') AND events IS DISTINCT FROM 0 AND pruned_before IS NOT NULL
-                 GROUP BY name ORDER BY name";
-    let mut pruned = Vec::new();
-    for row in session.query(query, &[&tables]).await? {
-        pruned.push((field(&row, "name")?, field::<ServerTime>(&row, "pruned_before")?.0));
+/// Returns, by the name of each pruned table, the time before which a prune may have removed its rows.
+pub async fn prunes(session: &Session) -> Result<BTreeMap<String, Timestamp>, Error> {
+    let query = format!(
+        "SELECT operation, subject, NULL::text AS note, facts, max(pruned_before) AS pruned_before
+         FROM ({SELECT}) AS entries
+         WHERE pruned_before IS NOT NULL AND events IS DISTINCT FROM 0
+         GROUP BY operation, subject, facts ORDER BY max(pruned_before)"
+    );
+    let mut prunes = BTreeMap::new();
+    for row in session.query(&query, &[]).await? {
+        if let Some(Facts::Prune { table }) = facts(&row)? {
+            prunes.insert(table, field::<ServerTime>(&row, "pruned_before")?.0);
+        }
     }
-    Ok(pruned)
+    Ok(prunes)
+}
+
+fn facts(row: &Row) -> Result<Option<Facts>, Error> {
+    let stored: Option<&str> = field(row, "facts")?;
+    match stored.map(serde_json::from_str) {
+        Some(Ok(facts)) => Ok(Some(facts)),
+        _ => Ok(earlier::facts_of(field(row, "operation")?, field(row, "subject")?, field(row, "note")?)),
+    }
 }
 
 fn entry(row: &Row) -> Result<Entry, Error> {
@@ -209,6 +231,7 @@ fn entry(row: &Row) -> Result<Entry, Error> {
         finished_at: field::<Option<ServerTime>>(row, "finished_at")?.map(text),
         events: field(row, "events")?,
         was_stopped: field::<&str>(row, "subject")?.ends_with(STOPPED),
+        facts: facts(row)?,
     })
 }
 

@@ -8,12 +8,10 @@
 use tokio_postgres::Row;
 use walpost_core::position::Timeline;
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::time::Timestamp;
 use walpost_core::wal::startup::ServerState;
 
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
-use crate::client::server_time::ServerTime;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field, lsn};
 use crate::objects::RelayTable;
 use crate::xid;
@@ -100,24 +98,6 @@ pub async fn horizon_before_upgrade(
     if is_other_cluster && field(row, "is_original")? { field(row, "settled_xid") } else { Ok(None) }
 }
 
-/// Returns the time since which drops and erasures are recorded: always, or since the relay's first record.
-pub async fn first_recorded(session: &Session, relay: &str) -> Result<Option<Timestamp>, Error> {
-    if !is_usable(session).await? {
-        return Ok(None);
-    }
-    // A new setup creates the relay's tables in one transaction. So can a restore, but in the order of their names,
-    // which puts `origin` after `dropped` and `erased`. `init` creates `origin` before `erased`.
-    let query = "
-        SELECT CASE WHEN to_regclass('walpost.origin')
-                         < greatest(to_regclass('walpost.dropped'), to_regclass('walpost.erased')) AND (
-                        SELECT count(*) = 2 AND count(DISTINCT xmin::text) = 1 FROM pg_attribute
-                        WHERE attnum = -1 AND attrelid IN (to_regclass('walpost.origin'), to_regclass('walpost.dead_letter')))
-                    THEN '2000-01-01Z' ELSE min(created_at) END
-        FROM walpost.origin WHERE relay = $1";
-    let row = session.query_one(query, &[&relay]).await?;
-    Ok(field::<Option<ServerTime>>(&row, 0)?.map(|time| time.0))
-}
-
 /// Discards the relay's transaction IDs.
 pub async fn discard(session: &Session, relay: &str) -> Result<(), Error> {
     let mut statements = vec![BACKGROUND_WRITE.to_owned()];
@@ -151,6 +131,6 @@ pub async fn record(session: &Session, relay: &str, server: &ServerState, statem
     session.execute_batch(&format!("{BACKGROUND_WRITE}; {statements}; {record}")).await
 }
 
-async fn is_usable(session: &Session) -> Result<bool, Error> {
+pub(super) async fn is_usable(session: &Session) -> Result<bool, Error> {
     Ok(RelayTable::Origin.is_usable(session).await? && RelayTable::Horizon.is_usable(session).await?)
 }

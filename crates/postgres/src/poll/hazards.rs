@@ -4,6 +4,7 @@ use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 
 use super::sql::{Sql, with_partitions};
@@ -19,7 +20,7 @@ use crate::objects::functions::enqueue_name;
 
 /// Returns a warning for each hazard. The role must be able to read the table.
 pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Finding>, Error> {
-    let subject = format!("outbox {}", table.outbox.table);
+    let subject = Subject::outbox(&table.outbox.table);
     let tables = with_partitions(&table.outbox.table);
     let mut findings = Vec::from_iter(on_standby(session).await?);
 
@@ -63,7 +64,7 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
 }
 
 /// Returns what slows the reads, or makes rows miss their time or their relay.
-async fn operating_hazards(session: &Session, table: &PolledTable, subject: &str) -> Result<Vec<Finding>, Error> {
+async fn operating_hazards(session: &Session, table: &PolledTable, subject: &Subject) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     if !indexes::unfit(session, &table.sql).await?.is_empty() {
         let message = "the indexes were built for other settings, so each read scans the table";

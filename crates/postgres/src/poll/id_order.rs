@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 
 use super::sql::{Sql, with_partitions};
 use super::{Options, PolledTable};
@@ -16,7 +17,7 @@ use crate::client::sql::{Session, TextRow, field};
 pub(super) async fn finding(session: &Session, table: &PolledTable) -> Result<Option<Finding>, Error> {
     let Some((problem, remedy)) = problem(session, table).await? else { return Ok(None) };
     let message = format!("{problem}, so a key's events may be published out of order");
-    Ok(Some(Finding::warning(codes::POLL_ID_ORDER, format!("outbox {}", table.outbox.table), message, remedy)))
+    Ok(Some(Finding::warning(codes::POLL_ID_ORDER, Subject::outbox(&table.outbox.table), message, remedy)))
 }
 
 async fn problem(session: &Session, table: &PolledTable) -> Result<Option<(String, Hint)>, Error> {

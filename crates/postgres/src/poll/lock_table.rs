@@ -6,6 +6,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 
 use super::PolledTable;
 use super::sql::with_partitions;
@@ -17,7 +18,11 @@ use crate::objects::RelayTable;
 const BUSY_SESSIONS: u64 = 2;
 
 /// Returns a warning if the running instances, or a first one, could fill the lock table.
-pub(super) async fn finding(session: &Session, table: &PolledTable, subject: &str) -> Result<Option<Finding>, Error> {
+pub(super) async fn finding(
+    session: &Session,
+    table: &PolledTable,
+    subject: &Subject,
+) -> Result<Option<Finding>, Error> {
     let mut running = "0".to_owned();
     if RelayTable::Leases.is_readable(session).await? {
         running =

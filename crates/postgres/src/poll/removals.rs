@@ -4,14 +4,17 @@ use serde::Deserialize;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 
 use super::triggers::Trigger;
 use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
-use crate::client::identifier::{quote_literal, quote_table};
+use crate::client::identifier::quote_table;
 use crate::client::sql::Session;
 use crate::objects::RelayTable;
+use crate::own_records::earlier::{self, RemovedRows};
+use crate::own_records::history::{self, facts::Facts};
 
 /// The comment of the trigger `walpost_truncated`. The field names are part of a stored format.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
@@ -25,9 +28,16 @@ struct Truncation {
 
 /// Returns an error for the removals that no operator has accepted.
 pub async fn recorded_removals(session: &Session, table: &TableName) -> Result<Option<Finding>, Error> {
-    let has_history = RelayTable::History.is_usable(session).await?;
-    if has_history && let Some(finding) = removals_in_history(session, table).await? {
-        return Ok(Some(finding));
+    let mut acceptance = None;
+    if RelayTable::History.is_usable(session).await? {
+        let source = format!("table {table}");
+        let accepted = Facts::AcceptedLoss { source: source.clone() };
+        let removals = history::all_of(session, "remove").await?;
+        acceptance = removals.into_iter().find(|entry| entry.facts.as_ref() == Some(&accepted));
+        let after = acceptance.as_ref().map_or(0, |entry| entry.id);
+        if let Some(removed) = earlier::removed_rows(session, &source, after).await? {
+            return Ok(Some(removal_in_history(table, removed)));
+        }
     }
     let trigger = Trigger::Truncated.name();
     let query = format!(
@@ -39,10 +49,9 @@ pub async fn recorded_removals(session: &Session, table: &TableName) -> Result<O
     let Some(Truncation { rows, role, time }) = comment.and_then(|text| serde_json::from_str(&text).ok()) else {
         return Ok(None);
     };
-    if has_history {
-        let is_accepted =
-            format!("SELECT EXISTS (SELECT {} AND started_at > $1::text::timestamptz)", accepted_losses(table));
-        if session.query_value(&is_accepted, &[&time]).await? {
+    if let Some(acceptance) = acceptance {
+        let is_later = "SELECT $1::text::timestamptz > $2::text::timestamptz";
+        if session.query_value(is_later, &[&acceptance.started_at, &time]).await? {
             return Ok(None);
         }
     }
@@ -52,33 +61,19 @@ pub async fn recorded_removals(session: &Session, table: &TableName) -> Result<O
     );
     let remedy = Hint::new("delete only sent rows instead. To accept the loss, run as the table's owner: ")
         .sql(format!("COMMENT ON TRIGGER {trigger} ON {} IS NULL", quote_table(table)));
-    Ok(Some(Finding::error(codes::POLL_ROWS_DELETED, format!("outbox {table}"), message, remedy)))
+    Ok(Some(Finding::error(codes::POLL_ROWS_DELETED, Subject::outbox(table), message, remedy)))
 }
 
-/// Returns the clauses that select the entries of `walpost remove --accept-loss`.
-fn accepted_losses(table: &TableName) -> String {
-    format!("FROM walpost.history WHERE (operation, subject, note) = ('remove', {}, '--accept-loss')", subject(table))
-}
-
-fn subject(table: &TableName) -> String {
-    quote_literal(&format!("table {table}"))
-}
-
-/// The triggers of releases up to 0.7.0 write to `walpost.history`, until `init` replaces them.
-async fn removals_in_history(session: &Session, table: &TableName) -> Result<Option<Finding>, Error> {
-    let is_open = format!("operation = 'unsent rows removed' AND subject = {} AND finished_at IS NULL", subject(table));
-    let query = format!(
-        "SELECT sum(events)::int8 FROM walpost.history WHERE {is_open} AND id > ALL (SELECT id {})",
-        accepted_losses(table)
+fn removal_in_history(table: &TableName, removed: RemovedRows) -> Finding {
+    let RemovedRows { count, acceptance } = removed;
+    let message = format!(
+        "a DELETE or TRUNCATE removed rows that were not marked as sent ({count}), so their events may be lost"
     );
-    let Some(rows): Option<i64> = session.query_value(&query, &[]).await? else { return Ok(None) };
-    let message =
-        format!("a DELETE or TRUNCATE removed rows that were not marked as sent ({rows}), so their events may be lost");
     let remedy = Hint::new("find the client with `")
         .walpost("history")
         .text("`, and let it delete only sent rows. Then accept the loss with: ")
-        .sql(format!("UPDATE walpost.history SET finished_at = now() WHERE {is_open}"));
-    Ok(Some(Finding::error(codes::POLL_ROWS_DELETED, format!("outbox {table}"), message, remedy)))
+        .sql(acceptance);
+    Finding::error(codes::POLL_ROWS_DELETED, Subject::outbox(table), message, remedy)
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use walpost_core::codes::Code;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
@@ -66,7 +67,7 @@ pub struct Difference {
 impl Plan {
     /// Returns the findings that prevent the setup.
     pub fn errors(&self) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().filter(|finding| finding.severity == Severity::Error)
+        self.findings.iter().filter(|finding| finding.severity() == Severity::Error)
     }
 
     /// Returns whether there is nothing to do or to refuse.
@@ -243,11 +244,6 @@ impl<'a> Planner<'a> {
     }
 
     fn refuse(&mut self, code: Code, table: &TableName, message: &str, remedy: impl Into<Hint>) {
-        self.report(Finding::error(code, subject_of(table), message, remedy));
+        self.report(Finding::error(code, Subject::outbox(table), message, remedy));
     }
-}
-
-/// Returns the subject of a finding about an outbox.
-pub(super) fn subject_of(table: &TableName) -> String {
-    format!("outbox {table}")
 }

@@ -3,10 +3,10 @@
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
-use super::plan::subject_of;
 use super::state_columns::{StateColumn, state_columns};
 use super::{PollSource, reference_table};
 use crate::client::identifier::{quote_identifier, quote_table};
@@ -40,7 +40,7 @@ impl NewTable {
         let options = &source.options;
         let refusal = |problem: &str, hint: &str| {
             let message = format!("the table that walpost creates in poll mode {problem}");
-            Err(Box::new(Finding::error(codes::COLUMN_MISSING, subject_of(&source.outbox.table), message, hint)))
+            Err(Box::new(Finding::error(codes::COLUMN_MISSING, Subject::outbox(&source.outbox.table), message, hint)))
         };
         let lacks = |part: &str| {
             refusal(&format!("would not have {part}"), "remove that setting, or create the table yourself")

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 
 use super::script::comment;
 use super::{Action, Step};
@@ -204,11 +205,11 @@ impl Uninstallation {
         self.steps.push(Step::new(Action::Drop, object, description, sql));
     }
 
-    fn keep(&mut self, subject: &str, cause: &str) {
+    fn keep(&mut self, name: &str, cause: &str) {
         let message = format!("the SQL keeps it, because {cause}");
         self.kept.push(Finding::note(
             codes::REMOVE_KEEPS_OBJECT,
-            subject,
+            Subject::other(name),
             message,
             "once that is gone, run this command again for the rest",
         ));

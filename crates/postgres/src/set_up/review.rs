@@ -2,10 +2,11 @@
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::description::{ColumnDescription, Description};
 
 use super::Facts;
-use crate::admin::inspect::{InspectedTable, Subject, Table, TableColumn};
+use crate::admin::inspect::{InspectedTable, RelaySubject, Table, TableColumn};
 use crate::admin::publication_change::PublicationChange;
 use crate::admin::{checks, inspect, publication_sql};
 use crate::client::error::Error;
@@ -13,7 +14,7 @@ use crate::client::sql::Session;
 
 /// Lists the problems that applying the plan would leave, except those that the plan reports itself. A finding of
 /// severity error means that `init` must not apply the plan.
-pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Result<Vec<Finding>, Error> {
+pub async fn review(session: &Session, subject: &RelaySubject, facts: &Facts) -> Result<Vec<Finding>, Error> {
     let (server, _) = inspect::read_server(session).await?;
     let mut findings: Vec<Finding> =
         checks::no_logical_wal(&server).into_iter().chain(checks::no_walsenders(&server)).collect();
@@ -31,7 +32,7 @@ pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Resu
 }
 
 /// Reports a partitioned outbox whose rows are, or would be, published under the names of its partitions.
-fn published_by_partition(table: &InspectedTable, subject: &Subject, facts: &Facts) -> Option<Finding> {
+fn published_by_partition(table: &InspectedTable, subject: &RelaySubject, facts: &Facts) -> Option<Finding> {
     let publications = &facts.publications;
     let name = &table.subject.table;
     let is_partitioned = table.found.as_ref()?.kind == 'p';
@@ -48,7 +49,7 @@ fn published_by_partition(table: &InspectedTable, subject: &Subject, facts: &Fac
     (!publication.via_root).then(|| {
         Finding::error(
             codes::PUBLICATION_BY_PARTITION,
-            format!("outbox {name}"),
+            Subject::outbox(name),
             format!(
                 "the table is partitioned, but the publication \"{}\" lacks publish_via_partition_root, so it sends \
                  rows under the names of the partitions",

@@ -5,10 +5,10 @@ pub mod state;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 
 use super::PollSource;
-use super::plan::subject_of;
 use super::polled_table::NewTable;
 use super::script::comment;
 use crate::catalog_sql::oid_of;
@@ -44,7 +44,7 @@ pub(super) const BEFORE_ALTERING: &str =
 
 pub(super) fn note_on_migrations(table: &TableName) -> Finding {
     let message = format!("the trigger {} runs at the commit. {BEFORE_ALTERING}", Trigger::Order.name());
-    Finding::note(codes::POLL_TRIGGER_DEFERRED, subject_of(table), message, "")
+    Finding::note(codes::POLL_TRIGGER_DEFERRED, Subject::outbox(table), message, "")
 }
 
 /// Returns the triggers of a table that walpost creates.

@@ -4,6 +4,7 @@ use futures_util::{StreamExt as _, stream};
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_sink::{
     ErrorKind, SHORT_RETENTION_SECONDS, SendError, Subscribers, blocked, closed_route, is_loopback, unsafe_setting,
@@ -172,7 +173,7 @@ fn of_settings(options: &Options, name: &str, topic: &Topic) -> Vec<Finding> {
         }
         None => {
             let note = "it has a storage policy, and walpost cannot see the endpoint's region";
-            findings.push(untested(&options.resource(name), note, remedy));
+            findings.push(untested(Subject::other(options.resource(name)), note, remedy));
         }
     }
     if is_any_enabled(&topic.message_transforms) {
@@ -183,7 +184,12 @@ fn of_settings(options: &Options, name: &str, topic: &Topic) -> Vec<Finding> {
 
 fn transforming(resource: &str) -> Finding {
     let note = "it has a message transform, which can change or drop events after Pub/Sub has acknowledged them";
-    Finding::note(codes::DESTINATION_UNSAFE, resource, note, "check that the transform keeps each event that is needed")
+    Finding::note(
+        codes::DESTINATION_UNSAFE,
+        Subject::other(resource),
+        note,
+        "check that the transform keeps each event that is needed",
+    )
 }
 
 const WHETHER_KEPT: &str = "whether a subscription keeps its events, which Pub/Sub otherwise discards";
@@ -200,10 +206,14 @@ fn closure(options: &Options, topic: &str, refusal: &Refusal) -> Option<Finding>
 /// Returns the note about a read that Pub/Sub has refused.
 fn unread(resource: &str, question: &str, refusal: &Refusal) -> Finding {
     if refusal.is_missing_permission() {
-        return untested(resource, &format!("walpost may not read it, and cannot see {question}"), ALLOW_READING);
+        return untested(
+            Subject::other(resource),
+            &format!("walpost may not read it, and cannot see {question}"),
+            ALLOW_READING,
+        );
     }
     let note = format!("Pub/Sub answered {}, so walpost cannot see {question}", refusal.describe());
-    untested(resource, &note, "")
+    untested(Subject::other(resource), &note, "")
 }
 
 async fn of_subscriptions(api: &Api, name: &str, topic: &Topic) -> Result<Vec<Finding>, SendError> {
@@ -218,7 +228,7 @@ async fn of_subscriptions(api: &Api, name: &str, topic: &Topic) -> Result<Vec<Fi
     if !names.next_page_token.is_empty() || names.subscriptions.len() > MAX_SUBSCRIPTIONS {
         readers.may_take_all += 1;
         let note = format!("walpost has read only {MAX_SUBSCRIPTIONS} of its subscriptions");
-        findings.push(untested(&resource, &note, "check that the others have message ordering"));
+        findings.push(untested(Subject::other(&resource), &note, "check that the others have message ordering"));
     }
     for name in names.subscriptions.iter().take(MAX_SUBSCRIPTIONS) {
         let Some(path) = subscription_path(name) else {
@@ -268,7 +278,7 @@ impl Readers {
         if self.filtered > 0 {
             let note = "each of its subscriptions has a filter, so Pub/Sub discards the events that match none";
             let remedy = "if that is not intended, add a subscription without a filter";
-            return Some(Finding::note(codes::DESTINATION_UNSAFE, resource, note, remedy));
+            return Some(Finding::note(codes::DESTINATION_UNSAFE, Subject::other(resource), note, remedy));
         }
         let subscribe = subscribe_command(options, topic);
         if retention >= SHORT_RETENTION_SECONDS {
@@ -276,17 +286,22 @@ impl Readers {
             let note = format!("it has no subscription, so Pub/Sub discards its events after {hours} hours");
             if options.is_emulator() {
                 let remedy = Hint::new("create a subscription: ").shell(subscribe);
-                return Some(Finding::note(codes::DESTINATION_UNSAFE, resource, note, remedy));
+                return Some(Finding::note(codes::DESTINATION_UNSAFE, Subject::other(resource), note, remedy));
             }
             let commands = format!("{subscribe} && {}", seek_command(options, topic));
             let remedy = Hint::new("create a subscription, and give it the events that the topic has kept: ");
-            return Some(Finding::note(codes::DESTINATION_UNSAFE, resource, note, remedy.shell(commands)));
+            return Some(Finding::note(
+                codes::DESTINATION_UNSAFE,
+                Subject::other(resource),
+                note,
+                remedy.shell(commands),
+            ));
         }
         if retention == 0 {
             return Some(Finding::of(Severity::Error, SUBJECT, unsubscribed(options, topic).message));
         }
         let warning = format!("it has no subscription, so Pub/Sub discards its events after {retention} seconds");
-        Some(unsafe_setting(&resource, &warning, Hint::new("create a subscription: ").shell(subscribe)))
+        Some(unsafe_setting(Subject::other(&resource), &warning, Hint::new("create a subscription: ").shell(subscribe)))
     }
 }
 
@@ -297,13 +312,13 @@ fn of_subscription(options: &Options, name: &str, subscription: &Subscription, t
         let warning = "it has no message ordering, so its subscribers can receive a key's events out of order";
         let remedy = "ordering cannot be added later, so create another subscription with --enable-message-ordering. \
                       Move the subscribers to it once they have drained this one";
-        findings.push(unsafe_setting(name, warning, remedy));
+        findings.push(unsafe_setting(Subject::other(name), warning, remedy));
     }
     if let Some(retention) = seconds(subscription.message_retention_duration.as_deref())
         && retention.max(topic_retention) < SHORT_RETENTION_SECONDS
     {
         let warning = format!("it discards events that are not acknowledged within {retention} seconds");
-        findings.push(unsafe_setting(name, &warning, "raise its --message-retention-duration to 7d"));
+        findings.push(unsafe_setting(Subject::other(name), &warning, "raise its --message-retention-duration to 7d"));
     }
     if is_any_enabled(&subscription.message_transforms) {
         findings.push(transforming(name));
@@ -311,7 +326,12 @@ fn of_subscription(options: &Options, name: &str, subscription: &Subscription, t
     // An emulator shows no policy, and deletes nothing.
     if subscription.expires() && !options.is_emulator() {
         let note = "Pub/Sub deletes it, with its events, when no subscriber has used it for its expiration period";
-        findings.push(Finding::note(codes::DESTINATION_UNSAFE, name, note, "update it with --expiration-period never"));
+        findings.push(Finding::note(
+            codes::DESTINATION_UNSAFE,
+            Subject::other(name),
+            note,
+            "update it with --expiration-period never",
+        ));
     }
     findings
 }
@@ -344,7 +364,7 @@ mod tests {
             (r#"{"messageTransforms": [{"disabled": true}]}"#, None),
         ] {
             let findings = of_settings(&options, "orders", &serde_json::from_str(json).unwrap());
-            assert_eq!(findings.first().map(|finding| finding.severity), expected, "{json}");
+            assert_eq!(findings.first().map(|finding| finding.severity()), expected, "{json}");
         }
         let expires = |json| serde_json::from_str::<Subscription>(json).unwrap().expires();
         assert!(expires("{}") && !expires(r#"{"expirationPolicy": {}}"#));

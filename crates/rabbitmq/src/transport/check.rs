@@ -9,6 +9,7 @@ use amq_protocol::types::ShortString;
 use serde_json::Value;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_http::Uri;
 use walpost_sink::{SendError, blocked, closed_route, is_loopback, unsafe_setting, untested};
 
@@ -38,7 +39,7 @@ pub(super) async fn findings(broker: &Broker, topics: &[String]) -> Result<Vec<F
             let bind = declare::queue(options, &exchange, None);
             let remedy = Hint::new("correct sink.rabbitmq.exchange, or create it with a queue: ")
                 .shell(format!("{create} && {bind}"));
-            findings.push(closed_route(&format!("exchange {exchange:?}"), "it does not exist", remedy));
+            findings.push(closed_route(Subject::other(format!("exchange {exchange:?}")), "it does not exist", remedy));
             routes.retain(|(other, _)| *other != exchange);
         }
     }
@@ -100,13 +101,17 @@ async fn check_routes(
                 routing_key.as_ref().map_or("any routing key".to_owned(), |key| format!("the routing key {key:?}"));
             let bind = declare::queue(options, exchange, routing_key.as_deref());
             let remedy = Hint::new("give the exchange an alternate exchange, or bind a queue: ").shell(bind);
-            findings.push(closed_route(&format!("exchange {exchange:?}"), &format!("no queue takes {key}"), remedy));
+            findings.push(closed_route(
+                Subject::other(format!("exchange {exchange:?}")),
+                &format!("no queue takes {key}"),
+                remedy,
+            ));
         }
         queues.extend(reached.into_iter().map(|queue| (queue, routing_key.clone())));
     }
     for (name, _) in topology.exchanges.iter().filter(|(_, exchange)| exchange.settings["durable"] == false) {
         let warning = "a restart of the broker can remove it with its bindings";
-        findings.push(unsafe_setting(&format!("exchange {name:?}"), warning, "make it durable"));
+        findings.push(unsafe_setting(Subject::other(format!("exchange {name:?}")), warning, "make it durable"));
     }
     let mut checked = BTreeSet::new();
     while let Some((name, routing_key)) = queues.pop_first() {
@@ -116,7 +121,11 @@ async fn check_routes(
         let settings = topology.management.get("queues", &name, "").await?;
         let queue = Queue { settings, limits_deliveries: topology.management.limits_deliveries };
         if queue.is_full() {
-            findings.push(blocked(&format!("queue {name:?}"), "it is full", "consume its events, or raise its limit"));
+            findings.push(blocked(
+                Subject::other(format!("queue {name:?}")),
+                "it is full",
+                "consume its events, or raise its limit",
+            ));
         }
         let mut keeps_dead_letters = false;
         if let Some(exchange) = queue.text("dead-letter-exchange").filter(|_| queue.can_drop()) {
@@ -128,7 +137,7 @@ async fn check_routes(
             queues.extend(reached.into_iter().map(|other| (other, routing_key.clone())));
         }
         for (warning, remedy) in queue.risks(keeps_dead_letters) {
-            findings.push(unsafe_setting(&format!("queue {name:?}"), warning, remedy));
+            findings.push(unsafe_setting(Subject::other(format!("queue {name:?}")), warning, remedy));
         }
     }
     Ok(())

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_sink::{ErrorKind, SHORT_RETENTION_SECONDS, SendError, blocked, closed_route, unsafe_setting, untested};
 
 use super::Streams;
@@ -27,7 +28,7 @@ pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec
         ));
     }
     for name in topics.iter().flat_map(|topic| options.stream.all_for_topic(topic)).collect::<BTreeSet<_>>() {
-        let subject = format!("stream {name}");
+        let subject = Subject::other(format!("stream {name}"));
         match check_key(streams, &name, &subject).await {
             Ok(finding) => findings.extend(finding),
             Err(SendError { kind: ErrorKind::RouteClosed, message }) => {
@@ -49,7 +50,11 @@ pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec
             Err(error) => {
                 let warning =
                     format!("the relay could not follow a failover to it: {}", error.message.message_with_cause());
-                findings.push(unsafe_setting(&format!("server {node}"), &warning, "start it, or correct its users"));
+                findings.push(unsafe_setting(
+                    Subject::other(format!("server {node}")),
+                    &warning,
+                    "start it, or correct its users",
+                ));
             }
         }
     }
@@ -57,7 +62,7 @@ pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec
 }
 
 async fn check_server(link: &Link) -> Result<Vec<Finding>, SendError> {
-    let subject = format!("server {}", link.node);
+    let subject = Subject::other(format!("server {}", link.node));
     let mut findings = match link.query::<String>(&redis::cmd("INFO")).await {
         Ok(info) => check_info(link, &subject, &info),
         Err(failure) => vec![unchecked(&subject, failure.into())?],
@@ -67,7 +72,7 @@ async fn check_server(link: &Link) -> Result<Vec<Finding>, SendError> {
 }
 
 /// Turns a missing permission into a warning.
-fn unchecked(subject: &str, error: SendError) -> Result<Finding, SendError> {
+fn unchecked(subject: &Subject, error: SendError) -> Result<Finding, SendError> {
     if error.kind != ErrorKind::Denied {
         return Err(error);
     }
@@ -78,7 +83,7 @@ fn unchecked(subject: &str, error: SendError) -> Result<Finding, SendError> {
     ))
 }
 
-async fn check_key(streams: &Streams, name: &str, subject: &str) -> Result<Option<Finding>, SendError> {
+async fn check_key(streams: &Streams, name: &str, subject: &Subject) -> Result<Option<Finding>, SendError> {
     let kind = streams.key_type(name).await?;
     if kind != "stream" && kind != "none" {
         return Ok(Some(closed_route(
@@ -95,7 +100,7 @@ async fn check_key(streams: &Streams, name: &str, subject: &str) -> Result<Optio
     Ok(expires.then(|| unsafe_setting(subject, "it expires with all its events", "run PERSIST on it")))
 }
 
-fn check_info(link: &Link, subject: &str, info: &str) -> Vec<Finding> {
+fn check_info(link: &Link, subject: &Subject, info: &str) -> Vec<Finding> {
     let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or("");
     let mut findings = Vec::new();
     if field("maxmemory_policy").starts_with("allkeys") && field("maxmemory") != "0" {
@@ -115,7 +120,7 @@ fn check_info(link: &Link, subject: &str, info: &str) -> Vec<Finding> {
     findings
 }
 
-async fn check_fsync(link: &Link, subject: &str) -> Option<Finding> {
+async fn check_fsync(link: &Link, subject: &Subject) -> Option<Finding> {
     let remedy = "set appendfsync to always";
     match link.setting("appendfsync").await.filter(|_| link.options.needs_fsync)?.as_str() {
         "no" => Some(blocked(subject, "it never syncs its file", remedy)),
@@ -132,7 +137,7 @@ pub(super) async fn of_prefixes(streams: &Streams, prefixes: &[String]) -> Resul
     let Some(prefix) = prefixes.first() else { return Ok(Vec::new()) };
     let name = streams.options.stream.all_for_topic(prefix).swap_remove(0);
     Ok(vec![match denied_commands(streams, &name).await {
-        Ok(denied) if !denied.is_empty() && !denied.contains("XADD") => denial("sink.redis", &denied),
+        Ok(denied) if !denied.is_empty() && !denied.contains("XADD") => denial(&"sink.redis".into(), &denied),
         _ => untested("sink.redis", "no topic is known yet, so no stream was checked", ""),
     }])
 }
@@ -151,7 +156,7 @@ async fn denied_commands(streams: &Streams, name: &str) -> Result<String, SendEr
         .await
 }
 
-fn denial(subject: &str, commands: &str) -> Finding {
+fn denial(subject: &Subject, commands: &str) -> Finding {
     let hint = "give the user the ACL in `walpost man --read redis`, with a key pattern that matches the stream";
     closed_route(subject, &format!("the user may not run {commands}"), hint)
 }

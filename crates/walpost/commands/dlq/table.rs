@@ -6,6 +6,7 @@ use console::Term;
 use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, CauseKind, Listed};
 use walpost_core::problem::hint::{Hint, Part};
+use walpost_core::problem::subject::Subject;
 use walpost_core::problem::{Problem, Reason};
 
 use super::reason::ShownReason;
@@ -176,7 +177,7 @@ pub(in crate::commands) fn printable_problem(problem: Problem) -> Problem {
         Reason::Problem(cause) => printable_problem(*cause).into(),
     });
     Problem {
-        subject: printable(&problem.subject),
+        subject: Subject::other(printable(&problem.subject.to_string())),
         what: printable(&problem.what),
         cause: cause.map(Box::new),
         hint: printable_line(&problem.hint),

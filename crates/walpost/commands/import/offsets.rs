@@ -29,6 +29,7 @@ use stored::{Offset, Resume};
 use walpost_core::codes;
 use walpost_core::position::{Checkpoint, Epoch};
 use walpost_core::problem::Problem;
+use walpost_core::problem::subject::Subject;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::checkpoint;
 
@@ -212,14 +213,14 @@ fn read(settings: &Settings, from: &Offsets, owner: Owner<'_>) -> Result<Offset,
             (pairs, format!("topic {topic}"))
         }
     };
-    stored::find(&pairs, owner.connector, owner.prefix).map_err(|problem| refused(problem.about(place)))
+    stored::find(&pairs, owner.connector, owner.prefix).map_err(|problem| refused(problem.about(Subject::other(place))))
 }
 
 fn read_file(path: &Path) -> Result<java::Pairs, Problem> {
     let name = path.display().to_string();
     let bytes = crate::input::read_binary_argument(path, MAX_FILE_BYTES)
-        .map_err(|error| invalid("cannot read the file").caused_by(&error).about(&name))?;
-    java::parse(&bytes).map_err(|problem| problem.about(name))
+        .map_err(|error| invalid("cannot read the file").caused_by(&error).about(Subject::other(&name)))?;
+    java::parse(&bytes).map_err(|problem| problem.about(Subject::other(name)))
 }
 
 /// Returns the problem of offsets that cannot be imported.

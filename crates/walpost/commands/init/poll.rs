@@ -60,7 +60,7 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
         return Ok(Progress::LeftToRelay);
     }
     // The checks after the setup plan again, and report the warnings that remain.
-    planned.retain(|finding| finding.severity == Severity::Note);
+    planned.retain(|finding| finding.severity() == Severity::Note);
     problems::print(&planned, "note", output::report_problem);
     // Building the indexes has waited for open transactions, which may have added a trigger.
     refuse_foreign_code(&sql, polled.settings).await?;

@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::own_records::history;
 use walpost_postgres::own_records::history::deletes::{ACCEPT_DELETES, Account, DeleteRecorder};
 
@@ -26,7 +27,7 @@ pub(crate) async fn accept_deletes(settings: Settings, is_agreed: bool, note: Op
     if let Some(open) = continuity::open_gaps(sql, &settings).await?.first() {
         let message = "it has an open gap, so a deleted row may not have been published";
         let hint = Hint::new("close the gap first; for the steps, run: ").walpost("status");
-        refuse_errors(&[Finding::error(codes::OUTBOX_ROWS_DELETED, format!("outbox {}", open.table), message, hint)])?;
+        refuse_errors(&[Finding::error(codes::OUTBOX_ROWS_DELETED, Subject::outbox(&open.table), message, hint)])?;
     }
     let audit = Audit::new(&settings, note.as_deref(), &[]);
     let mut has_deletes = false;

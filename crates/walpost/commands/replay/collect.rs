@@ -9,6 +9,7 @@ use indicatif::ProgressBar;
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::record::Record;
 use walpost_core::rows::{Reason, State};
 use walpost_core::time::Timestamp;
@@ -125,9 +126,9 @@ impl Collector<'_> {
             (Some(reason), ..) => reason,
             (None, _, None) => Skipped::Unordered,
             (None, Err(error), _) => {
-                self.tally
-                    .first_error
-                    .get_or_insert_with(|| Problem::from(error).about(format!("id {:?}", row.event_id)));
+                self.tally.first_error.get_or_insert_with(|| {
+                    Problem::from(error).about(Subject::other(format!("id {:?}", row.event_id)))
+                });
                 Skipped::Rejected
             }
             (None, Ok(record), Some(sort_key)) => {

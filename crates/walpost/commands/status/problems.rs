@@ -1,7 +1,8 @@
-//! Merges what the checks have found with what the relay reports, so that each problem is listed once.
+//! Puts what the checks have found, and what the relay reports, into the list of findings.
 
 use walpost_core::codes::{self, Code};
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::list::{FindingList, Listed, Origin};
 use walpost_core::severity::Severity;
 
 use crate::operations::monitoring::endpoint::{Readiness, Reported};
@@ -24,23 +25,20 @@ const RECHECKED: [Code; 12] = [
 ];
 
 #[derive(Debug, Default)]
-pub(super) struct Problems(Vec<Entry>);
-
-#[derive(Debug, Clone)]
-struct Entry {
-    finding: Finding,
-    /// Whether it is a reason why the relay is not ready.
-    is_reason: bool,
-}
+pub(super) struct Problems(FindingList);
 
 impl Problems {
-    pub(super) fn add(&mut self, finding: Finding) {
-        self.0.push(Entry { finding, is_reason: false });
+    /// Adds what this command has found.
+    pub(super) fn add(&mut self, findings: impl IntoIterator<Item = Finding>) {
+        self.0.add(Origin::Check { is_rechecked: false }, findings);
     }
 
     pub(super) fn add_reasons(&mut self, relay: &Readiness) {
-        let is_reason = matches!(relay, Readiness::Responded { .. });
-        self.0.extend(relay.reasons().into_iter().map(|finding| Entry { finding: as_error(finding), is_reason }));
+        match relay {
+            Readiness::Responded { .. } => self.0.add(Origin::Reason, relay.reasons()),
+            // This command has found that the relay does not answer.
+            _ => self.add(relay.reasons()),
+        }
     }
 
     /// `has_run_all_checks` is whether this command could have found each error of the relay's checks itself.
@@ -48,49 +46,42 @@ impl Problems {
         if !relay.is_standby() {
             self.add_reasons(relay);
         }
-        // The relay's warning of the guard also has an estimate of the time left.
-        for Reported { finding, .. } in relay.list(List::Warnings) {
-            self.0.retain(|known| known.finding.code != finding.code);
-            self.add(as_error(finding.clone()));
-        }
-        let checked = self.0.len();
+        self.0.add(Origin::Alarm, relay.list(List::Warnings).map(|reported| reported.finding.clone()));
+        // The relay's result of a check can be a minute old, and this command has not found the same.
+        let highest = if has_run_all_checks { Severity::Warning } else { Severity::Error };
+        let mut earlier = Vec::new();
+        let mut conditions = Vec::new();
         for Reported { finding, is_rechecked, .. } in relay.list(List::Findings) {
-            let is_known = self.0[..checked].iter().any(|known| {
-                if *is_rechecked { known.finding.code == finding.code } else { known.finding.is_same_problem(finding) }
-            });
-            // This command has printed the warnings about its own configuration.
-            let is_printed = *is_rechecked && finding.severity == Severity::Note;
-            if is_known || is_printed || (*is_rechecked && RECHECKED.contains(&finding.code)) {
-                continue;
+            // This command has printed the notes about its own configuration.
+            let is_printed = finding.severity() == Severity::Note;
+            if !is_rechecked {
+                conditions.push(finding.clone());
+            } else if !is_printed && !RECHECKED.contains(&finding.code) {
+                earlier.push(finding.clone().at_most(highest));
             }
-            // The relay's result of a check can be a minute old, and this command has not found the same.
-            let highest = if *is_rechecked && has_run_all_checks { Severity::Warning } else { Severity::Error };
-            self.add(Finding { severity: finding.severity.min(highest), ..finding.clone() });
         }
+        self.0.add(Origin::Earlier, earlier);
+        self.0.add(Origin::Condition, conditions);
     }
 
     pub(super) fn is_healthy(&self) -> bool {
-        !self.0.iter().any(|entry| entry.finding.is_error())
+        self.0.is_healthy()
     }
 
     pub(super) fn findings(&self) -> Vec<Finding> {
-        self.0.iter().map(|entry| entry.finding.clone()).collect()
+        self.0.to_vec()
     }
 
     pub(super) fn has_error(&self, code: Code) -> bool {
-        self.0.iter().any(|entry| entry.finding.code == code && entry.finding.is_error())
+        self.0.iter().any(|finding| finding.code == code && finding.is_error())
     }
 
     /// Returns one line for each finding, for the JSON report.
     pub(super) fn messages(&self, severity: Severity) -> Vec<String> {
-        let message = |Entry { finding, is_reason }: &Entry| match is_reason {
-            true => format!("the relay reports: {finding}"),
-            false => finding.to_string(),
+        let message = |Listed { finding, origin }: &Listed| match origin {
+            Origin::Reason => format!("the relay reports: {finding}"),
+            _ => finding.to_string(),
         };
-        self.0.iter().filter(|entry| entry.finding.severity == severity).map(message).collect()
+        self.0.entries().iter().filter(|listed| listed.finding.severity() == severity).map(message).collect()
     }
-}
-
-fn as_error(finding: Finding) -> Finding {
-    Finding { severity: Severity::Error, ..finding }
 }

@@ -11,14 +11,15 @@ use crate::config::Settings;
 use crate::operations::monitoring::endpoint::Readiness;
 use crate::output::{self, Line, ProblemLines};
 use crate::report::problems::Detail;
-use crate::report::{COLUMN, Events, Relay, Report, Route, Wal};
+use crate::report::{COLUMN, Events, Movement, Relay, Report, Route, Wal};
 
 pub(super) fn print(settings: &Settings, status: &Status<'_>, detail: Detail) {
-    let mut lines = report(settings, status).lines(detail);
+    let report = report(settings, status);
+    let mut lines = report.lines(detail);
     if detail == Detail::Short && is_unheard(status) && settings.description().is_none() {
         lines.push(Line::new("endpoint", details::endpoint(settings, &status.relay)));
     }
-    output::report_problem(&ProblemLines::of_lines(COLUMN, &lines));
+    output::report_problem(&ProblemLines::of_lines(COLUMN, &lines).healthy_if(report.is_healthy()));
     if detail == Detail::Full {
         details::print(settings, status);
     }
@@ -83,7 +84,7 @@ fn events(status: &Status<'_>) -> Events {
         Some(State::Idle) => Events { pending: Some(0), ..Events::default() },
         Some(State::Flowing) => Events::default(),
         Some(State::Stalled | State::Stopped | State::Paused | State::Unknown) => {
-            Events { is_stopped: true, ..Events::default() }
+            Events { movement: Movement::Stopped, ..Events::default() }
         }
     };
     match status.source {
@@ -91,8 +92,7 @@ fn events(status: &Status<'_>) -> Events {
         Some(Source::Table(summary)) => {
             events = Events {
                 per_second: events.per_second,
-                is_retrying: events.is_retrying,
-                is_stopped: events.is_stopped,
+                movement: events.movement,
                 pending: Some(summary.pending),
                 oldest: summary.oldest_ready.max(summary.oldest_retrying),
                 scheduled: summary.scheduled,

@@ -20,7 +20,7 @@ use crate::operations::monitoring::endpoint::{self, FetchError};
 use crate::output::{self, Line, ProblemLines};
 use crate::report::COLUMN;
 use crate::telemetry::page::DATA_PATH;
-use crate::telemetry::page::report::Report;
+use crate::telemetry::page::report::{Level, Report};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -47,8 +47,7 @@ pub(crate) async fn watch(settings: Settings) -> Outcome {
 async fn refresh(settings: &Settings, address: SocketAddr) -> Outcome {
     let (before, after) = if io::stdout().is_terminal() { (CLEAR_SCREEN, "") } else { ("", "\n") };
     loop {
-        let frame = ProblemLines::of_lines(COLUMN, &lines(settings, address).await?);
-        let mut text = output::laid_out(&frame.into_text(), &Term::stdout());
+        let mut text = output::laid_out_lines(&read_frame(settings, address).await?, &Term::stdout());
         if let Some((rows, columns)) = Term::stdout().size_checked() {
             text = top_of(&text, rows.into(), columns.into());
         }
@@ -80,15 +79,16 @@ fn top_of(frame: &str, rows: usize, columns: usize) -> String {
     kept.join("\n")
 }
 
-async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<Line>, CommandError> {
+async fn read_frame(settings: &Settings, address: SocketAddr) -> Result<ProblemLines, CommandError> {
     let unavailable = |reason: &str| {
         let what = format!("the relay does not respond at {address} ({reason})");
         let problem = Problem::new(codes::RELAY_UNRESPONSIVE, what).hint("retrying");
-        vec![
+        let lines = [
             Line::new("status", "unknown"),
             Line::new("problem", problem.to_line()),
             Line::new("hint", Hint::new("to check the database, run: ").walpost("status")),
-        ]
+        ];
+        ProblemLines::of_lines(COLUMN, &lines)
     };
     let response = match endpoint::fetch(address, DATA_PATH, settings.http().token()).await {
         Ok(response) => response,
@@ -100,7 +100,8 @@ async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<Line>, Co
     }
     Ok(match serde_json::from_slice::<Report>(&response.body.unwrap_or_default()) {
         Ok(report) if report.details.as_ref().is_none_or(|details| details.relay == settings.name()) => {
-            frame::lines(&report)
+            ProblemLines::of_lines(COLUMN, &frame::lines(&report))
+                .healthy_if(matches!(report.level, Level::Ok | Level::Warning))
         }
         Ok(_) => unavailable("the address belongs to another relay"),
         Err(_) => unavailable("the address belongs to another program or walpost version"),

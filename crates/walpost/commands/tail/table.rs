@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::problem::Problem;
+use walpost_core::problem::subject::Subject;
 use walpost_core::record::Record;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::{Outbox, Outboxes};
@@ -103,7 +104,9 @@ impl Tables<'_> {
     /// Returns a row's record, if it is selected.
     pub(super) async fn route(&self, preview: &mut Preview, row: &StoredRow) -> Result<Option<Record>, SetupError> {
         let routed = preview::route_stored(preview, self.sql, row).await?;
-        let with_id = |error: RowError| RowError::new(Problem::from(error).about(format!("id {:?}", row.event_id)));
+        let with_id = |error: RowError| {
+            RowError::new(Problem::from(error).about(Subject::other(format!("id {:?}", row.event_id))))
+        };
         let Some(mut record) = self.selected(routed.map(|routed| routed.map_err(with_id))) else { return Ok(None) };
         // A polling relay uses the row's ID as its position.
         let id = match row.sort_key {

@@ -87,7 +87,6 @@ pub(in crate::config) fn from_file(
         source: source?,
         outboxes: outboxes?,
         is_polling,
-        is_imported: false,
         accepted_warnings,
         stored_keys: StoredKeys::default(),
         description: None,

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -96,7 +97,7 @@ pub(crate) async fn findings(
             backfill_condition: backfill.and_then(|backfill| backfill.selection.condition.as_deref()),
         };
         if let Some(problem) = Obstacle::find(sql, &outbox.table, table, &usage).await? {
-            let subject = format!("outbox {}", outbox.table);
+            let subject = Subject::outbox(&outbox.table);
             let severity = if problem.is_guess { Severity::Warning } else { Severity::Error };
             findings.push(Finding::new(
                 severity,
@@ -107,7 +108,7 @@ pub(crate) async fn findings(
             ));
         }
     }
-    findings.sort_by_key(|finding| Reverse(finding.severity));
+    findings.sort_by_key(|finding| Reverse(finding.severity()));
     findings.truncate(MAX_FINDINGS);
     Ok(findings)
 }

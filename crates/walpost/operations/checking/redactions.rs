@@ -10,6 +10,7 @@ use walpost_core::codes;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_events::redact::matches::{MAX_KINDS, Matches, Streaks};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
@@ -96,7 +97,10 @@ pub(crate) async fn findings(
                 let remedy = Hint::new("add a rule for the new name. If the events no longer have the value, run: ")
                     .sql(dismiss);
                 let subject = format!("outbox {outbox}, rule {rule}");
-                findings.insert(subject.clone(), Finding::warning(codes::REDACTION_STOPPED, subject, message, remedy));
+                findings.insert(
+                    subject.clone(),
+                    Finding::warning(codes::REDACTION_STOPPED, Subject::other(subject), message, remedy),
+                );
             }
         }
     }

@@ -4,6 +4,7 @@ use walpost_core::codes;
 use walpost_core::position::Checkpoint;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::outbox::{Outbox, covers};
 use walpost_core::router::topic::uses_schema;
 use walpost_core::table::TableName;
@@ -27,7 +28,7 @@ const RAISE_NUMBERS: &str = "raise each aggregate's last_sequence to the last nu
 pub(crate) async fn risks(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let mut findings = Vec::new();
     for (outbox, sequence) in id_sequences(sql, settings).await? {
-        let subject = format!("outbox {}", outbox.table);
+        let subject = Subject::outbox(&outbox.table);
         let message = format!(
             "the event IDs come from the sequence {sequence}, so they can repeat after a failover, a restore or a \
              restart of the sequence"
@@ -78,7 +79,7 @@ pub(crate) async fn after_lost_commits(
         let name = quote_literal(&sequence);
         let remedy = Hint::new("advance each such sequence as its owner: ")
             .sql(format!("SELECT setval({name}, nextval({name}) + 1000000)"));
-        findings.push(Finding::warning(codes::EVENT_IDS_MAY_REPEAT, sequence, message, remedy));
+        findings.push(Finding::warning(codes::EVENT_IDS_MAY_REPEAT, Subject::other(sequence), message, remedy));
     }
     if sequences::has_event_numbers(sql).await? {
         findings.push(Finding::warning(codes::EVENT_IDS_MAY_REPEAT, NUMBERS, message, RAISE_NUMBERS));
@@ -144,7 +145,7 @@ impl NumberedPair<'_> {
             self.first.table
         );
         let hint = "use UUIDs or one sequence for all tables, or let consumers deduplicate by table and ID";
-        Finding::warning(codes::EVENT_IDS_COLLIDE, format!("outbox {}", self.second.table), message, hint)
+        Finding::warning(codes::EVENT_IDS_COLLIDE, Subject::outbox(&self.second.table), message, hint)
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod local_time;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::protocol::pgoutput::{Column, Relation};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::severity::Severity;
@@ -78,7 +79,7 @@ pub(crate) fn mismatches(outbox: &Outbox, table: &Table, publications: &[Publica
         columns: published.map(|column| to_pgoutput_column(column, &table.description)).collect(),
     };
     let remedy = "add the column, change its type, or name another column in [[outbox]]";
-    let subject = format!("outbox {}", outbox.table);
+    let subject = Subject::outbox(&outbox.table);
     let binding = outbox.router.bind(&relation, &table.description);
     let mut findings = Vec::from_iter(generated.iter().map(|column| unpublished(&subject, column)));
     for error in binding.errors() {
@@ -93,7 +94,7 @@ pub(crate) fn mismatches(outbox: &Outbox, table: &Table, publications: &[Publica
     findings
 }
 
-fn unpublished(subject: &str, generated: &TableColumn) -> Finding {
+fn unpublished(subject: &Subject, generated: &TableColumn) -> Finding {
     let message = format!(
         "the column \"{}\" is generated, so PostgreSQL does not publish it, and walpost does not read it",
         generated.name

@@ -6,6 +6,7 @@ use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::position::{Identity, Timeline};
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::Header;
 use walpost_core::record::Record;
@@ -20,7 +21,7 @@ pub(crate) async fn connect(destination: &Destination) -> Result<Arc<dyn Connect
 }
 
 fn invalid_option(error: OptionError) -> SendError {
-    let message = error.reason.or_code(codes::DESTINATION_DENIED).about(error.option);
+    let message = error.reason.or_code(codes::DESTINATION_DENIED).about(Subject::other(error.option));
     SendError { kind: ErrorKind::Denied, message: Box::new(message) }
 }
 
@@ -30,7 +31,7 @@ pub(crate) async fn findings(
     topics: Vec<String>,
     prefixes: Option<Vec<String>>,
 ) -> Vec<Finding> {
-    let subject = format!("sink.{}", destination.kind.name);
+    let subject = Subject::other(format!("sink.{}", destination.kind.name));
     if let Some(cause) = destination.certificate_error() {
         return vec![Finding::error(codes::DESTINATION_DENIED, subject, cause, "renew it")];
     }

@@ -17,6 +17,7 @@ use walpost_core::diagnostics::route_error::RouteError;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::record::Record;
 use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
@@ -87,7 +88,7 @@ impl Trial {
             }
             let found = table_shape(sql, &outbox.table).await?;
             let Some(shape) = found.filter(|shape| matches!(shape.kind, 'r' | 'p')) else { continue };
-            let table = TableTrial { settings, outbox, shape: &shape, subject: format!("outbox {}", outbox.table) };
+            let table = TableTrial { settings, outbox, shape: &shape, subject: Subject::outbox(&outbox.table) };
             trial.findings.extend(table.large_object());
             match table.sample(sql, &publications).await? {
                 Ok(Some(sample)) => {
@@ -111,7 +112,7 @@ struct TableTrial<'a> {
     settings: &'a Settings,
     outbox: &'a Outbox,
     shape: &'a Table,
-    subject: String,
+    subject: Subject,
 }
 
 impl TableTrial<'_> {
@@ -383,7 +384,7 @@ pub(crate) fn constant_headers(settings: &Settings) -> Vec<Finding> {
         let constants = mapping.constant_headers.iter().map(|(name, value)| (name, value.as_str()));
         for (name, value) in constants.chain(mapping.shape.headers.iter().map(|(name, _)| (name, "1"))) {
             if let Err(error) = super::sink_check::validate_header(settings, name, value) {
-                let subject = format!("outbox {}, header {name}", outbox.table);
+                let subject = Subject::in_outbox(&outbox.table, format!("header {name}"));
                 findings.push(
                     Finding::error(codes::ROWS_WOULD_FAIL, subject, "every event would fail", "")
                         .because(&*error.problem),

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::table::table_shape;
@@ -69,13 +70,13 @@ pub(crate) async fn record(sql: &sql::Session, settings: &Settings) -> Result<()
 pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let (_, windows) = read(sql, settings).await?;
     let mut findings = Vec::new();
-    for table in settings.outboxes().iter().map(|outbox| outbox.table.to_string()) {
-        if windows.get(&table).is_some_and(|window| window.is_updated) {
+    for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
+        if windows.get(&table.to_string()).is_some_and(|window| window.is_updated) {
             let message = "rows are updated after their insert, but WAL mode publishes each row as it was inserted, \
                            and a prune removes the later values";
             let hint = "insert each row with its final values, or use poll mode. If only an earlier relay marks the \
                         rows, this ends when you stop it";
-            findings.push(Finding::warning(codes::OUTBOX_UPDATED, format!("outbox {table}"), message, hint));
+            findings.push(Finding::warning(codes::OUTBOX_UPDATED, Subject::outbox(table), message, hint));
         }
     }
     Ok(findings)

@@ -13,7 +13,7 @@ use walpost_http::{Client, Error, Limits, Request, Response, TlsFiles, Uri};
 
 use crate::config::Settings;
 use crate::config::settings::HttpToken;
-use crate::report::Events;
+use crate::report::{Events, Movement, Precision};
 use crate::telemetry::findings::{Detail, List};
 
 /// How long to wait for the response.
@@ -86,9 +86,9 @@ impl Readiness {
         Events {
             per_second: response["events_per_second"].as_f64(),
             pending: response["pending_events"].as_f64().map(Events::count),
-            is_estimate: true,
+            precision: Precision::Estimate,
             oldest: self.oldest_pending(),
-            is_retrying: response["circuit_breaker"].as_str().is_some_and(|state| state != "closed"),
+            movement: response["circuit_breaker"].as_str().map_or_default(Movement::of_breaker),
             ..Events::default()
         }
     }

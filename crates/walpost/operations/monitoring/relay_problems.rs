@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use walpost_core::codes::{self, Code};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
@@ -65,7 +66,7 @@ impl StoredProblem {
         let subject = self.topic.as_ref().map(|topic| format!("the topic {topic:?}")).unwrap_or_default();
         let advice = cause.and_then(|cause| cause.entry().advice).or(code.entry().advice);
         let hint = advice.map_or("read the relay's log", |advice| advice.next_step);
-        let mut finding = Finding::error(code, subject, message, hint);
+        let mut finding = Finding::error(code, Subject::other(subject), message, hint);
         if let Some(cause) = cause {
             finding = finding.because(Problem::new(cause, meaning(cause)));
         }

@@ -74,7 +74,7 @@ pub(crate) async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result
 
 /// Returns the progress that the relay stored last, if it counts on this server. It needs no slot.
 pub(crate) async fn last_stored(sql: &sql::Session, settings: &Settings) -> Result<Option<Confirmed>, SetupError> {
-    // Only the progress of an earlier release needs the checkpoint, and proves nothing without it.
+    // Only progress without a record of its origin needs the checkpoint, and proves nothing without it.
     let checkpoint = factory::readable_checkpoint(settings).await;
     let server = Lineage::read(sql, settings, checkpoint.as_ref()).await?.known()?;
     let horizon = origin::horizon(sql, settings, &server, checkpoint.as_ref()).await?;

@@ -6,6 +6,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::objects::RelayTable;
 use walpost_postgres::own_records::history::Start;
 use walpost_postgres::own_records::history::deletes::{Account, DeleteRecorder};
+use walpost_postgres::own_records::history::facts::Facts;
 
 use super::Request;
 use crate::operations::history::{Audit, Entry};
@@ -13,7 +14,8 @@ use crate::wall_clock::wall_clock;
 
 impl Audit<'_> {
     pub(crate) async fn begin_prune(&self, table: &TableName, request: Request<'_>) -> Entry {
-        self.write(self.prune_start("prune", &prune_subject(table, request), request)).await
+        let facts = Facts::Prune { table: table.to_string() };
+        self.write(self.prune_start("prune", &prune_subject(table, request), &facts, request)).await
     }
 
     /// Returns what adds a round of `[retention]` to the entry of this day. The relay has warned about a missing table.
@@ -28,14 +30,23 @@ impl Audit<'_> {
             return Ok(DeleteRecorder::default());
         }
         let subject = prune_subject(table, request);
-        DeleteRecorder::new(sql, Account::Daily(self.prune_start("retention", &subject, request)), oid).await
+        let facts = Facts::Prune { table: table.to_string() };
+        DeleteRecorder::new(sql, Account::Daily(self.prune_start("retention", &subject, &facts, request)), oid).await
     }
 
-    fn prune_start<'s>(&'s self, operation: &'s str, subject: &'s str, request: Request<'_>) -> Start<'s> {
-        Start { pruned_before: Some(wall_clock().before(request.older_than)), ..self.start(operation, subject) }
+    fn prune_start<'s>(
+        &'s self,
+        operation: &'s str,
+        subject: &'s str,
+        facts: &'s Facts,
+        request: Request<'_>,
+    ) -> Start<'s> {
+        let pruned_before = Some(wall_clock().before(request.older_than));
+        Start { pruned_before, facts: Some(facts), ..self.start(operation, subject) }
     }
 }
 
+/// An instance of 0.8.0 finds the table by the start of this text.
 fn prune_subject(table: &TableName, request: Request<'_>) -> String {
     let age = match request.older_than.as_secs() {
         0 => "of any age".to_owned(),

@@ -21,8 +21,8 @@ use super::{partitions, switch};
 use crate::config::Settings;
 use crate::config::settings::Backfill;
 use crate::destinations::SinkType;
+use crate::operations::earlier;
 use crate::operations::recovering::{backfill, continuity};
-use crate::operations::rows::coverage;
 
 const KAFKA: &str = "kafka";
 
@@ -194,10 +194,7 @@ pub(super) async fn previous(sql: &sql::Session, settings: &Settings) -> Result<
     if stored.is_some() || settings.is_polling() {
         return Ok(stored);
     }
-    // Earlier releases recorded the sink type only in walpost.coverage.
-    let periods = coverage::periods(sql, settings).await?;
-    let sink = periods.iter().find_map(|period| coverage::sink_of(period, settings));
-    Ok(sink.filter(|sink| *sink != settings.sink_type()).map(Destination::of_type))
+    earlier::destination(sql, settings).await
 }
 
 pub(super) fn has_left_kafka(settings: &Settings, previous: Option<&Destination>) -> bool {

@@ -9,6 +9,7 @@ use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
 use walpost_core::dlq::{DeadLetter, OnBadRow};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::protocol::pgoutput::Message;
 use walpost_core::router::OrderScope;
 use walpost_core::router::outbox::{self, Outbox};
@@ -135,7 +136,7 @@ impl Change {
             ),
         };
         let remedy = Hint::new("replay or drop them; to list them, run: ").walpost("dlq list");
-        Finding::warning(code, format!("outbox {table}"), message, remedy)
+        Finding::warning(code, Subject::outbox(table), message, remedy)
     }
 }
 

@@ -9,6 +9,7 @@ use std::str::FromStr;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::observation::Observation;
@@ -42,7 +43,7 @@ impl Added {
              the first {before}, so other producers now choose different partitions for the same keys"
         );
         let hint = "pause the writers, and let the consumers catch up";
-        let finding = Finding::warning(codes::TOPIC_PARTITIONS_CHANGED, subject(topic), message, hint);
+        let finding = Finding::warning(codes::TOPIC_PARTITIONS_CHANGED, Subject::topic(topic), message, hint);
         Change::new(self.to_string(), finding, "then, to use all partitions").finding
     }
 
@@ -71,10 +72,6 @@ impl FromStr for Added {
     }
 }
 
-pub(crate) fn subject(topic: &str) -> String {
-    format!("topic \"{topic}\"")
-}
-
 /// Returns the change of `partitions`, the setting for `{partition}` in an address.
 pub(super) async fn change_of_setting(
     sql: &sql::Session,
@@ -93,7 +90,7 @@ pub(super) async fn change_of_setting(
     );
     let subject = format!("sink.{}.partitions", settings.sink_type());
     let hint = format!("set it to {before} again, or stop the relay and let the consumers catch up");
-    let finding = Finding::error(codes::TOPIC_PARTITIONS_CHANGED, subject, message, hint);
+    let finding = Finding::error(codes::TOPIC_PARTITIONS_CHANGED, Subject::other(subject), message, hint);
     let name = change::name("partitions", &format!("{before} {now}"));
     Ok(Some(Change::new(name, finding, "then, to move the keys")))
 }

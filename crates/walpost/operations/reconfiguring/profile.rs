@@ -171,7 +171,7 @@ mod tests {
     }
 
     fn severity(ours: &Profile, running: &Profile) -> Option<Severity> {
-        ours.compare(&running.to_json()).map(|finding| finding.severity)
+        ours.compare(&running.to_json()).map(|finding| finding.severity())
     }
 
     #[test]

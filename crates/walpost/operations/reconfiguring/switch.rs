@@ -9,11 +9,9 @@ use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self};
 use walpost_postgres::admin::repair;
-use walpost_postgres::admin::timelines::VisibleState;
 use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::orphaned;
-use walpost_postgres::own_records::horizon;
 use walpost_postgres::own_records::publisher::{self, Publisher};
 use walpost_postgres::poll::{PolledTable, join};
 use walpost_postgres::retention::other_relays;
@@ -23,6 +21,7 @@ use super::profile::Profile;
 use super::publisher::{current, previous, readable_topic, source};
 use crate::backends::dlq::drop_owner;
 use crate::config::Settings;
+use crate::operations::earlier;
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::recovering::backfill;
@@ -141,7 +140,9 @@ pub(super) async fn abandoned_topic(
         {
             format!("has open dead letters in the Kafka topic {topic:?} ({count})")
         }
-        None if has_left_kafka && held_rows(sql, settings).await? => "may have open dead letters in Kafka".to_owned(),
+        None if has_left_kafka && earlier::may_have_dead_letters_in_kafka(sql, settings).await? => {
+            "may have open dead letters in Kafka".to_owned()
+        }
         _ => return Ok(None),
     };
     let message = format!(
@@ -150,13 +151,6 @@ pub(super) async fn abandoned_topic(
     let hint = "replay or drop them with the previous configuration";
     let finding = Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "dead_letter", message, hint);
     Ok(Some(Change::new(change::name("dead-letters", &left), finding, "to abandon them")))
-}
-
-/// Returns whether an earlier release kept other relays from pruning, as it does for open dead letters in Kafka.
-async fn held_rows(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
-    let system = VisibleState::read(sql, settings.connection()).await?.server.system;
-    let is_held = horizon::load(sql, settings.name(), system).await?.is_some_and(|horizon| !horizon.is_released);
-    Ok(is_held && coverage::periods(sql, settings).await?.iter().any(|period| period.awaits_start.is_none()))
 }
 
 async fn left_by_wal_mode(
@@ -302,7 +296,7 @@ pub(crate) async fn apply_discards(
     if !inherit_drops(sql, settings, table).await? {
         return Ok(());
     }
-    discarded::record_drops_in_table(sql, settings).await;
+    earlier::record_drops_in_table(sql, settings).await;
     let readable = tables::open(sql, settings, outbox, &[], None).await?;
     let Some(condition) = discarded::condition(sql, settings, outbox, &readable.table, &readable.shape).await? else {
         return Ok(());

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::{destination, publisher};
@@ -54,5 +55,5 @@ fn left_behind(table: &TableWithTriggers, cause: &str) -> Finding {
     let message =
         format!("the triggers of poll mode remain, and can refuse the application's deletes, because {cause}");
     let hint = Hint::new("as the table's owner, run: ").sql(table.drop_sql());
-    Finding::warning(codes::POLL_TRIGGERS_UNUSED, format!("outbox {}", table.name), message, hint)
+    Finding::warning(codes::POLL_TRIGGERS_UNUSED, Subject::outbox(&table.name), message, hint)
 }

@@ -7,6 +7,7 @@ use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::severity::Severity;
@@ -176,7 +177,7 @@ async fn pending_among(
                 let id = readable.table.columns.iter().position(|column| id_column.as_column() == Some(&column.name));
                 readable.key = id.filter(|_| !readable.has_identity).map_or(readable.key, |id| vec![id]);
                 let pending = Pending { backfill: backfill.clone(), readable, outbox: outbox.clone(), stored };
-                let subject = format!("outbox {}", backfill.table);
+                let subject = Subject::outbox(&backfill.table);
                 mark(sql).await?;
                 let problem = long_reads::yielding(settings.connection(), pending.problem(sql, settings)).await?;
                 unmark(sql).await?;
@@ -266,7 +267,7 @@ pub(crate) async fn changed_conditions(sql: &sql::Session, settings: &Settings) 
             let restart = restart_statement(settings, table);
             let remedy =
                 Hint::new("remove [outbox.backfill], or start again, with duplicates, by running: ").sql(restart);
-            findings.push(Finding::warning(codes::BACKFILL_WHERE_CHANGED, format!("outbox {table}"), message, remedy));
+            findings.push(Finding::warning(codes::BACKFILL_WHERE_CHANGED, Subject::outbox(table), message, remedy));
         }
     }
     Ok(findings)

@@ -11,6 +11,7 @@ use walpost_core::codes;
 use walpost_core::fill::Deleted;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::rows::Changed;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -166,7 +167,7 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
                        them";
         let remedy = Hint::new("insert a new row instead of updating one. To find unpublished rows, run: ")
             .walpost("reconcile --since 7d");
-        findings.push(Finding::warning(codes::FILTERED_TABLE_UPDATED, format!("outbox {name}"), message, remedy));
+        findings.push(Finding::warning(codes::FILTERED_TABLE_UPDATED, Subject::outbox(name), message, remedy));
     }
     Ok(findings)
 }

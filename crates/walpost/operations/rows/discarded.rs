@@ -2,18 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::codes;
 use walpost_core::dlq::admin::{Filter, State};
-use walpost_core::problem::Problem;
-use walpost_core::problem::finding::Finding;
-use walpost_core::problem::lasting::{Lifetime, raise};
 use walpost_core::router::outbox::Outbox;
-use walpost_core::severity::Severity;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
-use walpost_postgres::objects::RelayTable;
 use walpost_postgres::own_records::dropped::{DroppedRow, Drops};
 use walpost_postgres::own_records::erased;
 use walpost_postgres::snapshot::{Table, Time};
@@ -23,7 +17,6 @@ use super::tables::{self, Readable};
 use crate::backends::dlq::drop_owner;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
-use crate::config::settings::DlqStoreKind;
 use crate::operations::error::SetupError;
 
 /// Returns the relay's records of drops in a table, if it has any.
@@ -68,11 +61,6 @@ pub(crate) async fn exclude(
     Ok(())
 }
 
-/// Records the drops that an earlier release has left only in the DLQ.
-pub(crate) async fn record_earlier_drops(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
-    record_drops(sql, settings, &[State::Dropped]).await
-}
-
 /// Records the rows of the dead letters in these states as dropped.
 pub(crate) async fn record_drops(sql: &sql::Session, settings: &Settings, states: &[State]) -> Result<(), SetupError> {
     let owner = drop_owner(settings);
@@ -88,22 +76,6 @@ pub(crate) async fn record_drops(sql: &sql::Session, settings: &Settings, states
         }
     }
     Ok(owner.record(sql, &rows).await?)
-}
-
-/// Like [`record_earlier_drops`], for a starting relay, which must neither read a DLQ topic twice nor fail.
-pub(crate) async fn record_drops_in_table(sql: &sql::Session, settings: &Settings) {
-    let record = async {
-        let is_in_table = settings.dead_letter().store() == &DlqStoreKind::Postgres;
-        if is_in_table && RelayTable::DeadLetter.is_usable(sql).await? && RelayTable::Dropped.is_usable(sql).await? {
-            record_earlier_drops(sql, settings).await?;
-        }
-        Ok::<_, SetupError>(())
-    };
-    if let Err(error) = record.await {
-        let warning = Problem::new(codes::REPLAY_DROPS_UNKNOWN, "cannot record the drops of an earlier release");
-        let warning = warning.because(error);
-        raise!(Finding::of(Severity::Warning, "walpost.dropped", warning), Lifetime::HOUR);
-    }
 }
 
 /// The records of the dropped rows that a prune may remove. A record goes where its row goes.

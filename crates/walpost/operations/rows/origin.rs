@@ -22,8 +22,8 @@ const FILES: Observation<Files> = Observation::new("files_1");
 /// The table or partition of each file.
 type Files = BTreeMap<u32, String>;
 
-/// Returns whether the stored transaction IDs are this server's. An earlier release did not record their origin, but it
-/// stored none beyond its checkpoint.
+/// Returns whether the stored transaction IDs are this server's. Without a record of their origin, the checkpoint decides,
+/// because a relay stores no ID beyond it.
 pub(crate) async fn is_own(
     sql: &sql::Session,
     settings: &Settings,

@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
@@ -49,7 +50,7 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
             Purpose::OwnTable | Purpose::PrimaryKey => continue,
         };
         let message = format!("the sequence is behind its table, as after a move by logical replication, so {harm}");
-        findings.push(Finding::error(codes::SEQUENCE_BEHIND, &name, message, hint));
+        findings.push(Finding::error(codes::SEQUENCE_BEHIND, Subject::other(&name), message, hint));
     }
     Ok(findings)
 }

@@ -5,6 +5,7 @@ use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -106,7 +107,7 @@ impl Readable {
 pub(crate) fn missing(name: &TableName) -> Finding {
     Finding::error(
         codes::OUTBOX_TABLE_MISSING,
-        format!("outbox {name}"),
+        Subject::outbox(name),
         "the table does not exist",
         "correct outbox.table",
     )
@@ -124,7 +125,7 @@ pub(crate) async fn access_error(
     if is_granted && !access.hides_rows {
         return Ok(None);
     }
-    let subject = format!("outbox {name}");
+    let subject = Subject::outbox(name);
     let role_name = inspect::role(sql).await?.name;
     let role = quote_identifier(&role_name);
     if is_granted {

@@ -5,6 +5,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::set_up::neighbours::{Neighbours, Replica, WholeRowUse};
@@ -57,7 +58,7 @@ impl Harms {
         if let Some(outbox) = settings.outboxes().first()
             && !whole_row_uses.is_empty()
         {
-            harms.findings.push(broken_sql(&format!("outbox {}", outbox.table), &whole_row_uses, &command));
+            harms.findings.push(broken_sql(&Subject::outbox(&outbox.table), &whole_row_uses, &command));
         }
         Ok(harms)
     }
@@ -90,8 +91,13 @@ fn stopped_replica(Replica { publication, slots, .. }: &Replica, command: &str, 
     }
     let hint =
         Hint::new("`init` prints the SQL that each subscriber needs first. After that, or if there is none, run: ");
-    Finding::error(codes::INIT_BREAKS_REPLICA, format!("publication {publication}"), message, hint.walpost(command))
-        .cause(cause)
+    Finding::error(
+        codes::INIT_BREAKS_REPLICA,
+        Subject::other(format!("publication {publication}")),
+        message,
+        hint.walpost(command),
+    )
+    .cause(cause)
 }
 
 fn replica_sql(Replica { publication, statements, .. }: &Replica) -> String {
@@ -103,7 +109,7 @@ fn replica_sql(Replica { publication, statements, .. }: &Replica) -> String {
     sql
 }
 
-fn broken_sql(subject: &str, uses: &[WholeRowUse], command: &str) -> Finding {
+fn broken_sql(subject: &Subject, uses: &[WholeRowUse], command: &str) -> Finding {
     let mut named: Vec<String> = uses.iter().take(EXAMPLES).map(WholeRowUse::to_string).collect();
     if uses.len() > EXAMPLES {
         named.push(format!("and {} more", uses.len() - EXAMPLES));

@@ -4,8 +4,8 @@
 //! unasked, because the table may hold the history of another relay, or be a restored copy.
 //!
 //! A set-up asks [`ahead`] about the rows that it can see. Others can arrive until the slot exists, so it and the first
-//! start then compare each table with the slot, and store the answer until the relay has started. A backfill in the file,
-//! an imported file and a switch from poll mode count as decisions.
+//! start then compare each table with the slot, and store the answer until the relay has started. A backfill in the file
+//! and a switch from poll mode count as decisions. Nobody is asked about a slot that a connector has read.
 
 pub(crate) mod ahead;
 
@@ -16,6 +16,7 @@ use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
@@ -99,7 +100,7 @@ pub(crate) async fn finding(sql: &sql::Session, settings: &Settings) -> Result<O
     if comparison.is_certain {
         return Ok(Some(finding));
     }
-    Ok(Some(Finding { severity: Severity::Warning, ..finding }))
+    Ok(Some(finding.at_most(Severity::Warning)))
 }
 
 /// Stores the choice for each table that needs one. Returns a line for each.
@@ -155,7 +156,7 @@ async fn requests_with(sql: &sql::Session, settings: &Settings, tables: &[TableN
     for table in tables {
         let Some(column) = order_column(sql, settings, table).await? else {
             let message = "cannot send the older rows";
-            let finding = Finding::error(codes::ROWS_BEFORE_SLOT, format!("outbox {table}"), message, unordered(table));
+            let finding = Finding::error(codes::ROWS_BEFORE_SLOT, Subject::outbox(table), message, unordered(table));
             return Err(CommandError::refusal(&finding).into());
         };
         requests.insert(table.to_string(), column);
@@ -165,7 +166,7 @@ async fn requests_with(sql: &sql::Session, settings: &Settings, tables: &[TableN
 
 async fn compare(sql: &sql::Session, settings: &Settings) -> Result<Comparison, PostgresError> {
     let mut comparison = Comparison::default();
-    if settings.is_polling() || settings.is_imported {
+    if settings.is_polling() {
         return Ok(comparison);
     }
     match note(sql, &source(settings), ANSWERS).await? {
@@ -286,7 +287,7 @@ async fn describe(
     let has = if comparison.is_certain { "has" } else { "may have" };
     let message =
         format!("the table {has} rows from before the slot, so nothing is published until you decide about them");
-    let finding = Finding::error(codes::ROWS_BEFORE_SLOT, format!("outbox {summary}"), message, hint);
+    let finding = Finding::error(codes::ROWS_BEFORE_SLOT, Subject::other(format!("outbox {summary}")), message, hint);
     if comparison.is_certain {
         return Ok(Some(finding));
     }

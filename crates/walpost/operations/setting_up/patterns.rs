@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -70,7 +71,7 @@ pub(crate) fn uncovered(settings: &Settings, publications: &[Publication]) -> Op
     }
     Some(Finding::error(
         codes::PATTERN_NOT_PUBLISHED,
-        format!("outbox {}", pattern.table),
+        Subject::outbox(&pattern.table),
         "no publication in source.publication is FOR ALL TABLES, so the first rows of a new table could be skipped",
         PublicationChange::AllTables.hint(),
     ))
@@ -87,7 +88,7 @@ pub(crate) async fn unpublished(sql: &sql::Session, settings: &Settings) -> Resu
     let finding = |table: &TableName| {
         Finding::error(
             codes::PATTERN_TABLE_SKIPPED,
-            format!("outbox {table}"),
+            Subject::outbox(table),
             "the table matches a table_pattern, but the publication does not send its rows under its name, so walpost \
              skips them",
             "make it an ordinary, logged table that no EXCEPT clause names; for a partitioned table, set \

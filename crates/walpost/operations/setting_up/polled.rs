@@ -5,6 +5,7 @@ use walpost_core::dlq::OnBadRow;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 
 use walpost_core::router::outbox::Outbox;
@@ -95,7 +96,7 @@ impl<'a> Polled<'a> {
         let message =
             "row-level security may hide rows from this role, so walpost cannot tell whether events are stuck";
         let hint = Hint::new("use the relay's role, or run: ").sql(format!("ALTER ROLE {role} BYPASSRLS"));
-        Ok(Some(Finding::error(codes::STATUS_LIMITED, format!("outbox {table}"), message, hint)))
+        Ok(Some(Finding::error(codes::STATUS_LIMITED, Subject::outbox(table), message, hint)))
     }
 
     pub(crate) fn time_column_error(self, shape: &inspect::Table) -> Option<Finding> {
@@ -174,18 +175,13 @@ impl<'a> Polled<'a> {
     pub(crate) fn findings(self, inspected: &Inspected, may_create: bool) -> Vec<Finding> {
         let plan = &inspected.plan;
         let all = plan.findings.iter().chain(&plan.missing_relay_privileges);
-        let mut findings: Vec<Finding> = all.filter(|finding| finding.severity != Severity::Note).cloned().collect();
+        let mut findings: Vec<Finding> = all.filter(|finding| finding.severity() != Severity::Note).cloned().collect();
         let needs_init = plan.steps.iter().any(|step| step.is_required && !(may_create && is_created_by_relay(step)));
         let needs_operator = findings.iter().any(|finding| finding.code == codes::POLL_STATE_LOST);
         if inspected.table.is_some() && needs_init && !needs_operator {
             let message = "columns, indexes or lease tables for poll mode are missing";
             let remedy = Hint::grant_to(self.settings.connection().user()).text(" (with --dry-run, it prints the SQL)");
-            findings.push(Finding::error(
-                codes::POLL_NOT_SET_UP,
-                format!("outbox {}", self.outbox.table),
-                message,
-                remedy,
-            ));
+            findings.push(Finding::error(codes::POLL_NOT_SET_UP, Subject::outbox(&self.outbox.table), message, remedy));
         }
         findings
     }

@@ -7,6 +7,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
@@ -92,6 +93,6 @@ async fn incomplete(sql: &sql::Session, tables: &[RelayTable]) -> Result<Finding
     }
     let names: Vec<String> = tables.iter().map(|table| format!("walpost.{}", table.name())).collect();
     let message = "missing or not writable, so the relay cannot go on publishing";
-    let finding = Finding::error(codes::SCHEMA_INCOMPLETE, names.join(", "), message, hint);
+    let finding = Finding::error(codes::SCHEMA_INCOMPLETE, Subject::other(names.join(", ")), message, hint);
     Ok(finding.cause("without all of its tables, the relay could miss a pause, a dropped event or a changed sink"))
 }

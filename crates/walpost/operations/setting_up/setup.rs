@@ -38,13 +38,14 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::quoted;
 use crate::operations::checking::schema_check;
+use crate::operations::earlier;
 use crate::operations::error::{SetupError, start_error};
 use crate::operations::reconfiguring::{added_outboxes, destination, switch};
 use crate::operations::recovering::backfill;
 use crate::operations::recovering::continuity::{self, Continuity, report};
 use crate::operations::rows::coverage;
 use crate::operations::rows::lineage::Lineage;
-use crate::operations::rows::{discarded, origin};
+use crate::operations::rows::origin;
 use crate::operations::setting_up::older_rows::ahead::Joining;
 use crate::operations::setting_up::wanted::{self, Extras};
 use crate::operations::setting_up::{older_rows, patterns, support};
@@ -474,7 +475,7 @@ impl Preparation {
         };
         continuity::claim(&self.sql, settings, &server, self.facts.checkpoint.as_ref()).await?;
         if self.has_checkpoint() && settings.dead_letter().is_used() && self.wanted.caller != Caller::Relay {
-            discarded::record_earlier_drops(&self.sql, settings).await?;
+            earlier::record_drops(&self.sql, settings).await?;
         }
         if is_new_slot && !self.has_checkpoint() {
             continuity::apply(&self.sql, settings, Occasion::NewSlot).await?;

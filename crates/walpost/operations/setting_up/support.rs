@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
@@ -39,7 +40,7 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
         _ => "walpost cannot keep the records that protect events in a prune, a failover or a change".to_owned(),
     };
     let message = format!("missing or not writable, so {effect}");
-    findings.push(Finding::warning(codes::SUPPORT_TABLE_MISSING, subject, message, remedy(sql).await?));
+    findings.push(Finding::warning(codes::SUPPORT_TABLE_MISSING, Subject::other(subject), message, remedy(sql).await?));
     Ok(findings)
 }
 
@@ -59,7 +60,12 @@ pub(crate) async fn hidden_erasures(sql: &sql::Session) -> Result<Option<Finding
             let table = table.name();
             let message = format!("the role cannot read the table, so it could publish {table} events");
             let remedy = remedy(sql).await?;
-            return Ok(Some(Finding::error(codes::SUPPORT_TABLE_MISSING, format!("walpost.{table}"), message, remedy)));
+            return Ok(Some(Finding::error(
+                codes::SUPPORT_TABLE_MISSING,
+                Subject::other(format!("walpost.{table}")),
+                message,
+                remedy,
+            )));
         }
     }
     Ok(None)

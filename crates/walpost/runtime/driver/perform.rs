@@ -12,6 +12,7 @@ use walpost_core::position::Progress;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
+use walpost_core::problem::subject::Subject;
 use walpost_core::protocol::frame::StatusUpdate;
 use walpost_core::table::name_lookup::Rename;
 use walpost_core::time::Moment;
@@ -200,5 +201,5 @@ fn report_rename(rename: &Rename) {
              would publish them twice. Insert only the events again that were never in an outbox",
         ),
     };
-    raise!(Finding::warning(code, format!("table {table}"), message, hint), Lifetime::HOUR, %table);
+    raise!(Finding::warning(code, Subject::other(format!("table {table}")), message, hint), Lifetime::HOUR, %table);
 }

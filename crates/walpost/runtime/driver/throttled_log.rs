@@ -10,6 +10,7 @@ use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Par
 use walpost_core::port::Ticket;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 use walpost_core::time::Moment;
 use walpost_core::wal::session::LossyValues;
@@ -46,7 +47,12 @@ impl LossLog {
                 let message = "Debezium's format cannot represent a value of this column, so the record has null, the \
                                column's DEFAULT or a different value";
                 let hint = "choose another mode under [outbox.connect], or store it as text";
-                let finding = Finding::warning(codes::VALUE_LOST, format!("column {table}.{column}"), message, hint);
+                let finding = Finding::warning(
+                    codes::VALUE_LOST,
+                    Subject::other(format!("column {table}.{column}")),
+                    message,
+                    hint,
+                );
                 let values = std::mem::take(values);
                 raise!(finding, Lifetime::HOUR, %table, column = &**column, values);
             }

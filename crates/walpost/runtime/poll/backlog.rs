@@ -9,6 +9,7 @@ use walpost_core::poll::work_time::WorkTime;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::log_finding;
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::poll::PolledTable;
 
@@ -26,7 +27,7 @@ const PAUSE_FACTOR: u32 = 20;
 
 /// Counts forever. Only the first failure of a series is logged.
 pub(super) async fn count(settings: Settings, table: PolledTable, status: SharedStatus) {
-    let subject = format!("outbox {}", table.outbox().table);
+    let subject = Subject::outbox(&table.outbox().table);
     let finding = Finding::warning(codes::POLL_COUNT_FAILED, subject, "cannot count the pending rows; retrying", "");
     let mut upkeep = Upkeep::of(&settings, &status, finding.clone());
     let mut session = None;

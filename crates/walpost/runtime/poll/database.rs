@@ -17,6 +17,7 @@ use walpost_core::poll::{Grant, Outcomes, Read, Request, Rows};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{Lifetime, raise};
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
 use walpost_postgres::poll::held::{HeldOutcomes, WriteError};
@@ -284,7 +285,7 @@ impl Worker {
             let table = &self.shared.table.outbox().table;
             let message = "another table now has the outbox's name, and the relay polls that one";
             let hint = "if the former table still exists, copy its unsent rows to the new one";
-            let finding = Finding::warning(codes::POLL_TABLE_REPLACED, format!("outbox {table}"), message, hint);
+            let finding = Finding::warning(codes::POLL_TABLE_REPLACED, Subject::outbox(table), message, hint);
             raise!(finding, Lifetime::HOUR, %table, former_oid);
         }
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::poll::Grant;
-use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::log_finding;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
@@ -67,11 +66,11 @@ impl Membership {
             .await?
             .into_iter()
             .map(|(_, finding)| finding)
-            .max_by_key(|finding| finding.severity)
+            .max_by_key(|finding| finding.severity())
         {
             refuse_errors(std::slice::from_ref(&finding))?;
             // The relay's checks warn if the difference outlasts a rolling update.
-            log_finding!(&Finding { severity: Severity::Note, ..finding });
+            log_finding!(&finding.at_most(Severity::Note));
         }
         Ok(membership)
     }

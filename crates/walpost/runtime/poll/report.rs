@@ -12,6 +12,7 @@ use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::problem::logged;
+use walpost_core::problem::subject::Subject;
 use walpost_core::record::Record;
 use walpost_core::table::TableName;
 use walpost_core::time::{Moment, Timestamp};
@@ -26,6 +27,7 @@ use crate::operations::setting_up::polled::Polled;
 use crate::runtime::driver::LossLog;
 use crate::telemetry::event_log::{self, about};
 use crate::telemetry::events;
+use crate::telemetry::log::Notice;
 use crate::telemetry::recorder::{PollReport, Recorder};
 
 /// The shortest time between two updates of the shared status.
@@ -171,7 +173,7 @@ impl Reporter {
         let locked = held.locked_ids();
         let Some(row) = locked.first() else {
             if self.locked_since.take().is_some() {
-                lasting::clear(codes::POLL_ROW_LOCKED, &format!("outbox {}", self.table));
+                lasting::clear(codes::POLL_ROW_LOCKED, Subject::outbox(&self.table));
             }
             return;
         };
@@ -180,7 +182,7 @@ impl Reporter {
             self.locks_logged_at = Some(now);
             let message = "another transaction has locked unsent rows";
             let hint = "the relay goes on, and marks them once they are free";
-            let finding = Finding::warning(codes::POLL_ROW_LOCKED, format!("outbox {}", self.table), message, hint);
+            let finding = Finding::warning(codes::POLL_ROW_LOCKED, Subject::outbox(&self.table), message, hint);
             log_finding!(&finding, table = %self.table, row, rows = locked.len());
             if locked_for >= self.stalled_after {
                 lasting::show(finding, Lifetime::UNLESS_RENEWED);
@@ -300,6 +302,7 @@ impl Reporter {
 fn log_failed_row(table: &TableName, failed: &Failed) {
     let Failed { id: row, attempts, problem, retry_after, label, .. } = failed;
     let attempt = &(label.clone(), *attempts);
+    let notice = Notice::EventFailed { event_id: label.message_id.clone(), number: (*row).into() };
     match retry_after.map(|delay| delay.as_millis()) {
         Some(wait_ms) => about!(
             warn, target: module_path!(), attempt, code = "row_retrying", %table, row, attempts, wait_ms,
@@ -307,7 +310,7 @@ fn log_failed_row(table: &TableName, failed: &Failed) {
             "cannot publish an event; retrying"
         ),
         None => about!(
-            warn, target: module_path!(), attempt, code = "row_dead", %table, row, attempts,
+            warn, target: module_path!(), attempt, code = notice.with_code(codes::ROW_DEAD), %table, row, attempts,
             reason = logged::reason(problem),
             "an event has failed; to inspect it, run: {}", command("dlq list")
         ),

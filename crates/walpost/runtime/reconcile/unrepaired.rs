@@ -43,7 +43,7 @@ impl Unrepaired {
             return Ok(());
         }
         *self = Self::default();
-        if let Some(entry) = history::latest(&sql, settings.name(), OPERATION, "").await?
+        if let Some(entry) = history::latest(&sql, settings.name(), OPERATION).await?
             && let Some(json) = history::progress(&sql, settings.name(), entry.id).await?
         {
             *self = Self { entry: Some(entry.id), ..serde_json::from_str(&json).unwrap_or_default() };

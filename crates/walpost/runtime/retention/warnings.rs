@@ -7,6 +7,7 @@ use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 use walpost_postgres::retention::Tally;
 use walpost_postgres::snapshot::Time;
@@ -72,7 +73,7 @@ impl Warnings {
         self.current.push(finding);
     }
 
-    pub(super) fn failed(&mut self, subject: &str, error: &CommandError) {
+    pub(super) fn failed(&mut self, subject: &Subject, error: &CommandError) {
         self.has_failed = true;
         for problem in &error.problems {
             let code = problem.code;
@@ -112,7 +113,7 @@ impl Warnings {
         let table = target.name();
         let stuck = target.other_relays.first().filter(|relay| self.is_stuck(table, relay.released_xid));
         let mut reasons = Vec::new();
-        let keeping = Finding::warning(codes::PRUNE_KEEPS_ROWS, format!("outbox {table}"), "keeping expired rows", "");
+        let keeping = Finding::warning(codes::PRUNE_KEEPS_ROWS, Subject::outbox(table), "keeping expired rows", "");
         if let Some(relay) = stuck.filter(|_| tally.for_other_relays > 0) {
             reasons.push((tally.for_other_relays, keeping.clone().cause(prune::other_relay_reason(relay))));
         }

@@ -26,6 +26,7 @@ use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{Lifetime, raise};
+use walpost_core::problem::subject::Subject;
 use walpost_core::protocol::frame::Frame;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::Message;
@@ -292,10 +293,7 @@ async fn finish(progress: &Progress, settings: &Settings, backfill: &Backfill) -
             "the backfill began with a `where` condition, and has not published the rows that it excluded until then";
         let hint =
             Hint::new("to publish all rows, run this and restart the relay: ").sql(restart_statement(settings, table));
-        raise!(
-            Finding::warning(codes::BACKFILL_WHERE_REMOVED, format!("outbox {table}"), message, hint),
-            Lifetime::HOUR
-        );
+        raise!(Finding::warning(codes::BACKFILL_WHERE_REMOVED, Subject::outbox(table), message, hint), Lifetime::HOUR);
     }
     if settings.dead_letter().is_used_table() {
         move_behind_backfill(sql, settings.name(), table).await?;

@@ -41,7 +41,7 @@ impl BypassWatch {
             log_partition_changes(before, now);
         }
         // A note describes a risk of every such table, so nothing could end it.
-        let problems = bypasses.iter().filter(|bypass| bypass.severity > Severity::Note);
+        let problems = bypasses.iter().filter(|bypass| bypass.severity() > Severity::Note);
         status.show_findings("bypasses", problems.cloned().collect(), true);
         let error = bypasses.iter().find(|bypass| bypass.is_error()).cloned();
         *self = Self { paths: Some(paths), bypasses };

@@ -11,6 +11,7 @@ use walpost_core::continuity::{
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_postgres::Error;
@@ -116,7 +117,7 @@ impl Checker<'_> {
             | (_, Change::Unpublished | Change::Bypassed | Change::Diverted) => {}
             (Assessment::Harmless, _) => {
                 let message = "its publication was altered, and still includes it";
-                log_finding!(&Finding::warning(codes::PUBLICATION_ALTERED, format!("outbox {table}"), message, ""), %table);
+                log_finding!(&Finding::warning(codes::PUBLICATION_ALTERED, Subject::outbox(table), message, ""), %table);
             }
             (Assessment::Gap(Certainty::Probable), _) => {
                 self.status.publication_broke(1);
@@ -134,7 +135,7 @@ pub(super) fn report_adoptions(planned: &Planned) {
     for notice in &planned.plan.notices {
         let PlanNotice::Adopted { table, change } = notice else { continue };
         let finding = report::describe(table, *change, change.certainty());
-        report_gap(table, Finding { severity: Severity::Warning, ..finding }, planned.stored.keeps_gaps);
+        report_gap(table, finding.at_most(Severity::Warning), planned.stored.keeps_gaps);
     }
 }
 

@@ -9,6 +9,7 @@ use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 use walpost_postgres::Error;
 use walpost_postgres::admin::inspect;
@@ -78,7 +79,7 @@ impl Maintenance {
     /// Creates the upcoming partitions. The checks report a default partition that is too large for that.
     async fn add_partitions(&mut self, sql: &sql::Session, settings: &Settings) -> Result<(), Error> {
         for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
-            let subject = format!("outbox {table}");
+            let subject = Subject::outbox(table);
             let added =
                 if partitions::is_maintained(sql, table).await? { add_missing(sql, table).await } else { Ok(()) };
             let Err(error) = added else {

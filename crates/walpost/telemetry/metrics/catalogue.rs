@@ -408,8 +408,8 @@ metrics! {
     /// setting.
     Gauge "walpost_findings" ["code", "severity"] = |facts, to| {
         let mut counts = BTreeMap::new();
-        for finding in facts.conditions() {
-            *counts.entry([finding.code.name(), severity_name(finding.severity)]).or_default() += 1;
+        for finding in facts.conditions().iter() {
+            *counts.entry([finding.code.name(), severity_name(finding.severity())]).or_default() += 1;
         }
         for (labels, count) in counts {
             to.of(&labels, number(count));

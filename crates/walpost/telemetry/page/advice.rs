@@ -9,8 +9,8 @@ const SEE_STATUS: &str = "Run `walpost status`, which shows the cause and the ne
 const UNKNOWN: Advice = Advice::reason(Severity::Error, "The relay reports a problem", "no-relay-is-ready", SEE_STATUS);
 
 pub(super) fn for_finding(finding: &Finding) -> Advice {
-    let general = Advice::reason(finding.severity, meaning(finding.code), "a-check-needs-attention", SEE_STATUS);
-    own_advice(finding.code).map_or(general, |advice| Advice { severity: finding.severity, ..advice })
+    let general = Advice::reason(finding.severity(), meaning(finding.code), "a-check-needs-attention", SEE_STATUS);
+    own_advice(finding.code).map_or(general, |advice| Advice { severity: finding.severity(), ..advice })
 }
 
 /// Returns the first sentence of a code's entry in the manual, unless that needs Markdown beyond backticks.

@@ -4,6 +4,7 @@ use walpost_core::codes::{self, Advice};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::{Hint, Part};
+use walpost_core::problem::list::{FindingList, Origin};
 use walpost_core::severity::Severity;
 
 use super::advice;
@@ -13,36 +14,29 @@ use crate::report::label;
 use crate::report::problems::{self, Detail};
 use crate::telemetry::metrics::Facts;
 
-/// Returns the findings with the severities that `walpost status` gives them, and the state of an instance that is not
-/// ready for an expected reason.
-pub(super) fn collect(facts: &Facts<'_>) -> (Vec<Finding>, Option<String>) {
-    let mut findings = Vec::new();
-    let mut state = None;
-    for reason in [facts.reasons(), &facts.warnings()].concat() {
-        let advice = advice::for_reason(reason.code);
-        if advice.severity == Severity::Note {
-            state = Some(advice.title.to_lowercase());
-            findings.push(Finding { severity: Severity::Note, ..reason });
-        } else {
-            findings.push(Finding { severity: Severity::Error, ..reason });
-        }
-    }
-    findings.extend(facts.findings().into_iter().map(|shown| shown.finding));
+/// Returns all that is wrong, and the state of an instance that is not ready for an expected reason.
+pub(super) fn collect(facts: &Facts<'_>) -> (FindingList, Option<String>) {
+    let mut list = facts.findings();
+    let mut reasons = facts.reasons().to_vec();
+    let is_expected = |reason: &mut Finding| advice::for_reason(reason.code).severity == Severity::Note;
+    let states: Vec<Finding> = reasons.extract_if(.., is_expected).collect();
+    let state = states.last().map(|state| advice::for_reason(state.code).title.to_lowercase());
+    list.add(Origin::State, states);
+    list.add(Origin::Reason, reasons);
+    list.add(Origin::Alarm, facts.warnings());
     // A standby runs no checks.
-    let is_unreserved =
-        facts.usage().and_then(|usage| usage.slot.as_ref()?.wal_status.as_deref()) == Some("unreserved");
-    if is_unreserved && findings.iter().all(|finding| finding.code != codes::SLOT_UNRESERVED) {
+    if facts.usage().and_then(|usage| usage.slot.as_ref()?.wal_status.as_deref()) == Some("unreserved") {
         let message = "PostgreSQL may remove WAL that the slot needs at its next checkpoint";
         let hint = advice::for_reason(codes::SLOT_UNRESERVED).next_step;
-        findings.push(Finding::error(codes::SLOT_UNRESERVED, "", message, hint));
+        list.add(Origin::Earlier, [Finding::error(codes::SLOT_UNRESERVED, "", message, hint)]);
     }
-    (findings, state)
+    (list, state)
 }
 
 /// Replaces all text of a finding with constants, for a caller that may see only counts and codes.
 pub(super) fn without_details(finding: &Finding) -> Finding {
     let own = advice::for_finding(finding);
-    let hidden = Finding::new(finding.severity, finding.code, "", own.title, own.next_step);
+    let hidden = Finding::new(finding.severity(), finding.code, "", own.title, own.next_step);
     match advice::for_cause(finding) {
         Some((code, cause)) => hidden.because(Problem::new(code, cause.title).hint(cause.next_step)),
         None => hidden,
@@ -78,7 +72,7 @@ fn with_title(finding: &Finding, lines: Vec<Line>, has_details: bool) -> PagePro
         advice = Advice { anchor, ..of_cause };
     }
     PageProblem {
-        level: match finding.severity {
+        level: match finding.severity() {
             Severity::Note => Level::Info,
             Severity::Warning => Level::Warning,
             Severity::Error => Level::Error,

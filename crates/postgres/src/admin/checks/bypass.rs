@@ -5,6 +5,7 @@
 use walpost_core::codes::{self, Code};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
@@ -63,7 +64,7 @@ impl Report<'_> {
     }
 
     fn add(&mut self, severity: Severity, code: Code, message: String, remedy: impl Into<Hint>) {
-        self.found.push(Finding::new(severity, code, format!("outbox {}", self.outbox), message, remedy));
+        self.found.push(Finding::new(severity, code, Subject::outbox(&self.outbox), message, remedy));
     }
 
     fn child(&mut self, Target { name, .. }: &Target) {

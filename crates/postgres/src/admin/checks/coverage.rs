@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use walpost_core::table::TableName;
 
-use crate::admin::inspect::{Entry, Publication, Subject};
+use crate::admin::inspect::{Entry, Publication, RelaySubject};
 
 /// The catalog entries that publish each outbox.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -13,7 +13,7 @@ pub struct Coverage(BTreeMap<TableName, Vec<Entry>>);
 impl Coverage {
     /// Returns the coverage of the subject's outboxes.
     #[must_use]
-    pub fn of(publications: &[Publication], subject: &Subject) -> Self {
+    pub fn of(publications: &[Publication], subject: &RelaySubject) -> Self {
         let mut by_table = BTreeMap::new();
         for outbox in &subject.outboxes {
             by_table.insert(outbox.table.clone(), entries_of(&outbox.table, publications));

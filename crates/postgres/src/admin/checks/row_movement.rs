@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 
 use crate::admin::inspect::InsertPath;
@@ -41,5 +42,5 @@ pub(super) fn finding(path: &InsertPath) -> Option<Finding> {
         "an UPDATE of {columns} that moves a row to another partition publishes its event again, because PostgreSQL \
          logs the move as an insert"
     );
-    Some(Finding::new(severity, codes::OUTBOX_UPDATE_MOVES_ROW, format!("outbox {}", path.outbox), message, remedy))
+    Some(Finding::new(severity, codes::OUTBOX_UPDATE_MOVES_ROW, Subject::outbox(&path.outbox), message, remedy))
 }

@@ -2,11 +2,14 @@
 
 use walpost_core::codes;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 
 use super::{Finding, quote_table};
-use crate::admin::inspect::{InspectedTable, Inspection, OutboxSubject, Publication, PublishedTable, Subject, Table};
+use crate::admin::inspect::{
+    InspectedTable, Inspection, OutboxSubject, Publication, PublishedTable, RelaySubject, Table,
+};
 use crate::admin::publication_change::PublicationChange;
 use crate::admin::publication_sql;
 
@@ -27,7 +30,7 @@ pub(crate) fn heirs(tables: &[InspectedTable]) -> Vec<Finding> {
         };
         Some(Finding::warning(
             codes::OUTBOX_INHERITANCE_CHILD,
-            subject_of(&inspected.subject.table),
+            Subject::outbox(&inspected.subject.table),
             format!("{problem}, so walpost skips them"),
             "insert into the outbox itself, configure each child table as an outbox of its own, or use PARTITION BY \
              instead of INHERITS",
@@ -67,7 +70,7 @@ pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> 
             .sql(format!("ALTER TABLE {quoted} REPLICA IDENTITY USING INDEX"))
             .text(format!(" with a unique index, {KEEP}"));
         let message = "the table has no replica identity key, so dead letters cannot reference its rows";
-        return Some(Finding::error(codes::OUTBOX_KEY_MISSING, subject_of(name), message, remedy));
+        return Some(Finding::error(codes::OUTBOX_KEY_MISSING, Subject::outbox(name), message, remedy));
     }
     let published = publications.iter().flat_map(|publication| &publication.tables).filter(|table| table.name == *name);
     let omitted = published
@@ -75,7 +78,7 @@ pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> 
         .find_map(|columns| table.identity.iter().find(|column| !columns.contains(column)))?;
     Some(Finding::error(
         codes::OUTBOX_KEY_NOT_PUBLISHED,
-        subject_of(name),
+        Subject::outbox(name),
         format!(
             "the publication's column list omits the key column \"{omitted}\", so dead letters cannot reference the \
              table's rows"
@@ -88,12 +91,8 @@ fn unreadable(subject: &OutboxSubject, table: &Table, role: &str, found: &mut Ve
     if !table.is_readable {
         let message = format!("the role \"{role}\" cannot read the table, but dead letters reference its rows");
         let grant = Hint::grant_to(role);
-        found.push(Finding::error(codes::OUTBOX_SELECT_DENIED, subject_of(&subject.table), message, grant));
+        found.push(Finding::error(codes::OUTBOX_SELECT_DENIED, Subject::outbox(&subject.table), message, grant));
     }
-}
-
-fn subject_of(table: &TableName) -> String {
-    format!("outbox {table}")
 }
 
 fn missing(inspected: &InspectedTable) -> Finding {
@@ -104,11 +103,11 @@ fn missing(inspected: &InspectedTable) -> Finding {
         .map(|name| format!("if you meant {name}, correct outbox.table; otherwise, "))
         .unwrap_or("if it was renamed or moved, correct outbox.table; otherwise, ".into());
     let remedy = Hint::new(format!("{hint}to create the reference table, run: ")).walpost("init --with-outbox");
-    Finding::error(codes::OUTBOX_TABLE_MISSING, subject_of(table), "the table does not exist", remedy)
+    Finding::error(codes::OUTBOX_TABLE_MISSING, Subject::outbox(table), "the table does not exist", remedy)
 }
 
 fn shape(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
-    let name = subject_of(&subject.table);
+    let name = Subject::outbox(&subject.table);
     if !matches!(table.kind, 'r' | 'p') {
         let message = "the outbox is a view or foreign table, whose rows never reach the WAL";
         found.push(Finding::error(
@@ -170,7 +169,7 @@ fn columns(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
         };
         found.push(Finding::error(
             codes::COLUMN_MISSING,
-            subject_of(&subject.table),
+            Subject::outbox(&subject.table),
             format!("the table has no column \"{required}\", which the router needs"),
             remedy,
         ));
@@ -208,14 +207,14 @@ fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) 
     Some(match by_leaf {
         Some(by_leaf) => Finding::error(
             codes::PUBLICATION_BY_PARTITION,
-            subject_of(&subject.table),
+            Subject::outbox(&subject.table),
             "the table is partitioned, and its publication sends rows under the names of the partitions, so walpost \
              would skip them",
             via_root_hint(inspection, by_leaf),
         ),
         None => Finding::error(
             codes::OUTBOX_NOT_PUBLISHED,
-            subject_of(&subject.table),
+            Subject::outbox(&subject.table),
             format!(
                 "the publication \"{}\" does not contain the table, so walpost would receive none of its rows",
                 publication.name
@@ -228,7 +227,7 @@ fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) 
 /// Reports the row filters on outboxes as notes. A filter may be intended, because several relays can use filters to
 /// share an outbox.
 #[must_use]
-pub fn filters(publications: &[Publication], subject: &Subject) -> Vec<Finding> {
+pub fn filters(publications: &[Publication], subject: &RelaySubject) -> Vec<Finding> {
     let published =
         publications.iter().flat_map(|publication| publication.tables.iter().map(move |table| (publication, table)));
     let is_outbox = |table: &PublishedTable| subject.outboxes.iter().any(|outbox| outbox.table == table.name);
@@ -242,7 +241,7 @@ fn filter(publication: &Publication, published: &PublishedTable) -> Option<Findi
     let filter = published.row_filter.as_ref()?;
     Some(Finding::note(
         codes::PUBLICATION_ROW_FILTER,
-        subject_of(&published.name),
+        Subject::outbox(&published.name),
         format!("the publication \"{}\" has a row filter on the table: {filter}", publication.name),
         "this relay publishes only matching rows, so if the filter is unintended, add the table to the publication \
          again without WHERE",
@@ -258,7 +257,7 @@ fn restrictions(
     subject: &OutboxSubject,
     found: &mut Vec<Finding>,
 ) {
-    let name = subject_of(&subject.table);
+    let name = Subject::outbox(&subject.table);
     found.extend(filter(publication, published));
     let Some(columns) = &published.columns else { return };
     let omitted: Vec<&str> = subject

@@ -13,9 +13,9 @@ fn outbox() -> TableName {
     TableName { schema: "public".to_owned(), table: "outbox".to_owned() }
 }
 
-fn subject() -> Subject {
+fn subject() -> RelaySubject {
     let columns = ["id", "payload"].map(str::to_owned).to_vec();
-    Subject {
+    RelaySubject {
         slot: SlotName::new("walpost").unwrap(),
         publications: vec!["walpost".to_owned()],
         outboxes: vec![OutboxSubject { table: outbox(), columns }],
@@ -117,7 +117,7 @@ fn assert_found(cases: &[Case]) {
         change(&mut inspection);
         let found = findings(&inspection, &subject());
         let [finding] = found.as_slice() else { panic!("{message}: {found:?}") };
-        assert_eq!(finding.severity, *severity, "{finding}");
+        assert_eq!(finding.severity(), *severity, "{finding}");
         assert!(finding.to_string().contains(message), "{finding}");
         assert!(finding.hint.to_string().contains(remedy), "{finding}");
     }
@@ -282,7 +282,7 @@ fn sorts_findings_by_severity() {
     inspection.server.max_slot_wal_keep_mb = -1;
     inspection.server.wal_level = "minimal".to_owned();
     inspection.publications.clear();
-    let severities: Vec<_> = findings(&inspection, &subject()).iter().map(|finding| finding.severity).collect();
+    let severities: Vec<_> = findings(&inspection, &subject()).iter().map(|finding| finding.severity()).collect();
     assert_eq!(severities, [Severity::Error, Severity::Error, Severity::Warning, Severity::Note]);
 }
 
@@ -379,7 +379,7 @@ fn notes_row_filters_only_on_outboxes() {
     publications[0].tables = vec![PublishedTable { name: other, ..filtered.clone() }, filtered];
     let found = filters(&publications, &subject());
     let [finding] = found.as_slice() else { panic!("{found:?}") };
-    assert_eq!((finding.severity, finding.subject.as_str()), (Severity::Note, "outbox public.outbox"));
+    assert_eq!((finding.severity(), finding.subject.to_string().as_str()), (Severity::Note, "outbox public.outbox"));
 }
 
 #[test]
@@ -401,9 +401,12 @@ fn checks_checkpoint_privileges_only_if_table_is_used() {
         inspection.checkpoint_table = Some(OwnTable { is_reachable, is_writable });
         let found = findings(&inspection, &subject());
         assert_eq!(found.len(), 1, "{found:?}");
-        assert_eq!((found[0].severity, found[0].subject.as_str()), (Severity::Error, "walpost.checkpoint"));
+        assert_eq!(
+            (found[0].severity(), found[0].subject.to_string().as_str()),
+            (Severity::Error, "walpost.checkpoint")
+        );
         assert!(found[0].hint.to_string().contains("init --grant-to relay"), "{}", found[0]);
-        assert_eq!(findings(&inspection, &Subject { with_checkpoint_table: false, ..subject() }), []);
+        assert_eq!(findings(&inspection, &RelaySubject { with_checkpoint_table: false, ..subject() }), []);
     }
 }
 
@@ -418,9 +421,12 @@ fn checks_dlq_table_only_if_it_is_used() {
         let inspection = Inspection { dead_letter_table, ..healthy() };
         let found = findings(&inspection, &subject());
         assert_eq!(found.len(), 1, "{found:?}");
-        assert_eq!((found[0].severity, found[0].subject.as_str()), (Severity::Error, "walpost.dead_letter"));
+        assert_eq!(
+            (found[0].severity(), found[0].subject.to_string().as_str()),
+            (Severity::Error, "walpost.dead_letter")
+        );
         assert!(found[0].hint.to_string().contains(remedy), "{}", found[0]);
-        assert_eq!(findings(&inspection, &Subject { with_dead_letter_table: false, ..subject() }), []);
+        assert_eq!(findings(&inspection, &RelaySubject { with_dead_letter_table: false, ..subject() }), []);
     }
 }
 
@@ -461,14 +467,14 @@ fn missing_column_is_reported_once_with_suggestion() {
                 finding.to_string().starts_with("[column_missing]") && finding.to_string().contains("\"payload\""),
                 "{finding}"
             );
-            assert_eq!((finding.severity, finding.hint.to_string().as_str()), (Severity::Error, remedy));
+            assert_eq!((finding.severity(), finding.hint.to_string().as_str()), (Severity::Error, remedy));
         }
     }
 }
 
 #[test]
 fn references_need_a_published_key_and_select_privilege() {
-    let without_references = Subject { with_references: false, ..subject() };
+    let without_references = RelaySubject { with_references: false, ..subject() };
     type Case = (fn(&mut Inspection), &'static str, &'static str);
     let cases: [Case; 3] = [
         (|inspection| table(inspection).identity.clear(), "[outbox_key_missing]", "REPLICA IDENTITY DEFAULT"),

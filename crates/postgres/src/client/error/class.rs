@@ -108,7 +108,7 @@ impl Error {
             }
             Self::Server { phase, error } => classify(*phase, error),
             // Its problem has the next step.
-            Self::Tls(_) => Class::NeedsOperator.into(),
+            Self::Tls(_) | Self::DamagedRecord(_) => Class::NeedsOperator.into(),
             Self::Authentication { .. } => needs_operator(USE_SCRAM),
             Self::NoChannelBinding => needs_operator(ENABLE_BINDING),
             Self::NoPassword => needs_operator(SET_PASSWORD),

@@ -12,14 +12,14 @@
 
 use walpost_core::position::Timeline;
 
+use super::facts::progress_with;
 use super::{FORMAT_VERSION, Start, optional, optional_time};
 use crate::admin::inspect::read_server;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
-use crate::objects::RelayTable;
+use crate::own_records::earlier;
 use crate::own_records::statistics::RESET_AT;
-use crate::xid;
 
 /// The operation by which an operator acknowledges deletes. Its subject is the table.
 pub const ACCEPT_DELETES: &str = "repair --accept-deletes";
@@ -27,7 +27,7 @@ pub const ACCEPT_DELETES: &str = "repair --accept-deletes";
 /// The key of the advisory lock that a prune of the table with the OID `$1` holds.
 pub(crate) const PRUNE_LOCK: &str = "hashtextextended('walpost prune of ' || $1::oid::text, 0)";
 
-const RELATION: &str = "(progress ->> 'relation')::oid";
+pub(in crate::own_records) const RELATION: &str = "(progress ->> 'relation')::oid";
 const UNCOUNTED: &str = "coalesce((progress ->> 'uncounted')::int8, 0)";
 const COUNTERS: &str = "progress -> 'counters_1'";
 
@@ -57,7 +57,8 @@ impl DeleteRecorder {
         let uncounted_so_far =
             format!("CASE WHEN {COUNTERS} = {counters} THEN {UNCOUNTED} ELSE coalesce(events, 0) END");
         let update = format!(
-            "UPDATE walpost.history SET events = coalesce(events, 0) + removed, progress = {}",
+            "UPDATE walpost.history SET events = coalesce(events, 0) + removed,
+                 progress = coalesce(progress, '{{}}') || {}",
             progress(&format!("{uncounted_so_far} + removed - counted"))
         );
         let start = match account {
@@ -87,7 +88,8 @@ impl DeleteRecorder {
                  FROM walpost_counts WHERE (removed, counted) <> (0, 0) AND NOT EXISTS (TABLE walpost_updated))",
             operator = quote_literal(start.operator),
             note = optional(start.note),
-            first_progress = progress("removed - counted"),
+            first_progress =
+                format_args!("coalesce({}, '{{}}') || {}", progress_with(start.facts), progress("removed - counted")),
         );
         Ok(Self { queries })
     }
@@ -143,33 +145,13 @@ pub async fn explained_deletes(session: &Session, table: &str, oid: u32, deletes
                WHERE CASE WHEN {COUNTERS} IS NULL THEN {is_of_earlier_release}
                           ELSE {RELATION} = $1 AND {COUNTERS} -> 'reset_at' = {counters} -> 'reset_at' END) AS entries",
         locks = prune_locks(),
-        is_of_earlier_release = counts_without_counters(session, is_promoted).await?,
+        is_of_earlier_release = earlier::counts_without_counters(session, is_promoted).await?,
     );
     let row = session.query_one(&query, &[&oid, &table]).await?;
     let current: i64 = field(&row, "current")?;
     let all = current + field::<i64>(&row, "earlier")?;
     // The counter lags behind a running prune.
     Ok(if deletes >= all || field(&row, "is_being_pruned")? { all } else { current })
-}
-
-/// Returns the condition that an entry of an earlier release counts for the table with the OID `$1` and the name `$2`.
-///
-/// Such an entry has only its time. But its relay has noted the transaction at which it first saw the present counters.
-async fn counts_without_counters(session: &Session, is_promoted: bool) -> Result<String, Error> {
-    let mut condition = format!(
-        "(pruned_before IS NOT NULL OR operation = '{ACCEPT_DELETES}')
-         AND coalesce({RELATION} = $1, starts_with(subject, $2 || ', '))
-         AND coalesce(finished_at, started_at) >= ({RESET_AT})"
-    );
-    if is_promoted && RelayTable::Statistics.is_usable(session).await? {
-        condition += &format!(
-            " AND NOT EXISTS (SELECT FROM walpost.statistics AS seen
-                              WHERE seen.relay = entry.relay AND (reset_at <> {} OR {} < since_xid))",
-            reset_micros(),
-            xid::widened("entry.xmin")
-        );
-    }
-    Ok(condition)
 }
 
 /// Returns the `FROM` list and the condition for the lock that a prune of the table with the OID `$1` holds.
@@ -191,7 +173,7 @@ fn current_counters(timeline: Timeline) -> String {
 
 /// Returns an expression for the time of the last reset in microseconds since 2000, or NULL if the server counts
 /// nothing.
-fn reset_micros() -> String {
+pub(in crate::own_records) fn reset_micros() -> String {
     format!(
         "(SELECT (extract(epoch FROM ({RESET_AT}) - timestamptz '2000-01-01Z') * 1000000)::int8
           WHERE current_setting('track_counts')::bool)"

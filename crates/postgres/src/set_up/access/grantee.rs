@@ -3,12 +3,12 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 
 use crate::client::error::Error;
 use crate::client::identifier::quote_identifier;
 use crate::client::sql::{Session, field};
-use crate::set_up::plan::subject_of;
 
 /// The role may be a group, so its members count too. A superuser is a member of every role.
 const OBSTACLES: &str = "
@@ -37,6 +37,6 @@ pub async fn obstacle(session: &Session, role: &str, polled: Option<&TableName>)
     let has_row_security: bool = field(&row, "has_row_security")?;
     Ok(polled.filter(|_| has_row_security).map(|table| {
         let message = format!("row-level security may hide rows from the role \"{role}\", so the relay does not start");
-        Finding::warning(codes::OUTBOX_UPDATE_DENIED, subject_of(table), message, alter("BYPASSRLS"))
+        Finding::warning(codes::OUTBOX_UPDATE_DENIED, Subject::outbox(table), message, alter("BYPASSRLS"))
     }))
 }

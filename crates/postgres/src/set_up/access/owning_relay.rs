@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
@@ -11,7 +12,6 @@ use crate::client::sql::{Session, field, table_name};
 use crate::objects::functions::enqueue_name;
 use crate::objects::{Functions, RelayTable};
 use crate::set_up::facts::owners::name_arrays;
-use crate::set_up::plan::subject_of;
 
 /// Default privileges apply only to the objects of one role, so those of the schema's owner miss the relay's tables. A
 /// role that they let use the schema, and only read, is taken for a backup role. An operator may hide the dead letters
@@ -72,7 +72,7 @@ pub async fn failing_dumps(session: &Session) -> Result<Vec<Finding>, Error> {
         }
         let hint = Hint::new(format!("as the role {owner}, run: ")).sql(statements.join("; "));
         let report = if field(&row, "only_reads")? { Finding::warning } else { Finding::note };
-        findings.push(report(codes::BACKUP_LACKS_ACCESS, format!("role {reader}"), message, hint));
+        findings.push(report(codes::BACKUP_LACKS_ACCESS, Subject::other(format!("role {reader}")), message, hint));
     }
     Ok(findings)
 }
@@ -103,7 +103,7 @@ pub async fn functions_of_relay(
         let statements = Vec::from_iter(objects.iter().map(|object| format!("ALTER {object} OWNER TO {outbox_owner}")));
         let hint = Hint::new("as an administrator who is a member of both roles, run: ").sql(statements.join("; "));
         let subject = format!("walpost.{}", field::<&str>(&row, "name")?);
-        findings.push(Finding::warning(codes::FUNCTION_OF_OTHER_ROLE, subject, message, hint));
+        findings.push(Finding::warning(codes::FUNCTION_OF_OTHER_ROLE, Subject::other(subject), message, hint));
     }
     Ok(findings)
 }
@@ -116,5 +116,5 @@ pub async fn closed_schema(session: &Session, outboxes: &[TableName]) -> Result<
     let table = table_name(&row, "schema", "name")?;
     let message = "the role lacks USAGE on the table's schema, so no replay, fill or prune can read the table";
     let hint = Hint::grant_to(field(&row, "role")?);
-    Ok(Some(Finding::warning(codes::OUTBOX_SELECT_DENIED, subject_of(&table), message, hint)))
+    Ok(Some(Finding::warning(codes::OUTBOX_SELECT_DENIED, Subject::outbox(&table), message, hint)))
 }

@@ -6,6 +6,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
@@ -13,7 +14,6 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, table_name};
 use crate::set_up::facts::owners::name_arrays;
-use crate::set_up::plan::subject_of;
 
 /// Row-level security hides the rows unless a permissive policy applies to the role.
 const EXPOSED: &str = "
@@ -41,7 +41,7 @@ pub async fn exposed_to_web(
         let message = "the role anon can read the table, so Supabase's web API shows its events to every visitor";
         let revoke = format!("REVOKE ALL ON {} FROM PUBLIC, anon, authenticated", quote_table(&table));
         let hint = Hint::new("as its owner, run this, and add it to your migration: ").sql(revoke);
-        findings.push(Finding::new(severity, codes::OUTBOX_EXPOSED, subject_of(&table), message, hint));
+        findings.push(Finding::new(severity, codes::OUTBOX_EXPOSED, Subject::outbox(&table), message, hint));
     }
     Ok(findings)
 }

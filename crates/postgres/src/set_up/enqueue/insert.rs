@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{self, Mapping};
@@ -10,7 +11,6 @@ use walpost_core::router::{self, Mapping};
 use super::Columns;
 use crate::admin::inspect::Table;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
-use crate::set_up::plan::subject_of;
 
 const REJECT_NUMBERED: &str = "    IF numbered THEN
         RAISE feature_not_supported USING MESSAGE = 'walpost.enqueue: a numbered event needs a column for headers',
@@ -97,7 +97,7 @@ impl<'a> Insert<'a> {
 }
 
 fn unsupported(outbox: &Outbox, cause: &str, remedy: &str) -> Finding {
-    Finding::error(codes::ENQUEUE_UNSUPPORTED, subject_of(&outbox.table), cause, remedy)
+    Finding::error(codes::ENQUEUE_UNSUPPORTED, Subject::outbox(&outbox.table), cause, remedy)
 }
 
 /// Returns each argument with the column for it, which may not exist.

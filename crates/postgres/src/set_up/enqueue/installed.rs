@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::outbox::Outbox;
 
 use crate::catalog_sql::oid_of;
@@ -34,5 +35,5 @@ pub(crate) async fn other_target(session: &Session, outbox: &Outbox) -> Result<O
          run: ",
     )
     .sql(format!("DROP FUNCTION {}", row.text(1).unwrap_or_default()));
-    Ok(Some(Finding::error(codes::ENQUEUE_EXISTS, format!("outbox {}", outbox.table), message, remedy)))
+    Ok(Some(Finding::error(codes::ENQUEUE_EXISTS, Subject::outbox(&outbox.table), message, remedy)))
 }

@@ -7,6 +7,7 @@ use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
@@ -52,8 +53,13 @@ pub async fn broken_enqueue(session: &Session, outbox: &Outbox) -> Result<Option
     let Some((cause, remedy)) = breakage else { return Ok(None) };
     let message = format!("no call can insert into {}", outbox.table);
     Ok(Some(
-        Finding::warning(codes::ENQUEUE_BROKEN, format!("walpost.{name}"), message, remedy.also(IF_UNUSED))
-            .cause(cause),
+        Finding::warning(
+            codes::ENQUEUE_BROKEN,
+            Subject::other(format!("walpost.{name}")),
+            message,
+            remedy.also(IF_UNUSED),
+        )
+        .cause(cause),
     ))
 }
 

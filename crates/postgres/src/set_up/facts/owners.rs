@@ -103,29 +103,36 @@ impl Owners {
     }
 }
 
-/// From PostgreSQL 16, `ALTER … OWNER TO` needs the SET option of the membership.
+/// Returns the query for each [`OwningRole`]. Its parameters are the outboxes' schemas, their names, and the roles.
 fn roles_query() -> String {
+    // From PostgreSQL 16, `ALTER … OWNER TO` needs the SET option of the membership.
+    let membership = "CASE WHEN current_setting('server_version_num')::int < 160000 THEN 'MEMBER' ELSE 'SET' END";
+    let schemas_to_create_in = "
+        SELECT nspname::text FROM pg_namespace
+        WHERE (nspname = 'walpost' OR nspname = ANY ($1::text[]::name[]))
+            AND has_schema_privilege(role.oid, oid, 'CREATE')";
+    let unreadable_outboxes = format!(
+        "SELECT FROM unnest($1::text[], $2::text[]) AS wanted (schema, name)
+         JOIN pg_namespace ON nspname = wanted.schema::name
+         JOIN pg_class AS outbox ON relnamespace = pg_namespace.oid AND relname = wanted.name::name
+         WHERE NOT {}",
+        reads_outbox("role")
+    );
+    let unreadable_user_tables = "
+        SELECT FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+        WHERE relkind IN ('r', 'p') AND nspname !~ '^(pg_|information_schema$|walpost$)'
+            AND NOT has_table_privilege(role.oid, pg_class.oid, 'SELECT')";
     format!(
-        "SELECT rolname::text AS name, role.oid = datdba AS owns_database,
+        "SELECT rolname::text AS name,
+                role.oid = datdba AS owns_database,
                 pg_has_role(role.oid, current_user, 'USAGE') AS has_access,
-                pg_has_role(role.oid, 'USAGE') AND pg_has_role(role.oid,
-                    CASE WHEN current_setting('server_version_num')::int < 160000 THEN 'MEMBER' ELSE 'SET' END
-                ) AS may_receive,
+                pg_has_role(role.oid, 'USAGE') AND pg_has_role(role.oid, {membership}) AS may_receive,
                 has_database_privilege(role.oid, pg_database.oid, 'CREATE') AS may_create,
-                ARRAY(SELECT nspname::text FROM pg_namespace
-                      WHERE (nspname = 'walpost' OR nspname = ANY ($1::text[]::name[]))
-                          AND has_schema_privilege(role.oid, oid, 'CREATE')) AS creates_in,
-                NOT EXISTS (SELECT FROM unnest($1::text[], $2::text[]) AS wanted (schema, name)
-                            JOIN pg_namespace ON nspname = wanted.schema::name
-                            JOIN pg_class AS outbox ON relnamespace = pg_namespace.oid AND relname = wanted.name::name
-                            WHERE NOT {reads}) AS reads_outboxes,
-                role.oid = datdba OR NOT EXISTS (
-                    SELECT FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
-                    WHERE relkind IN ('r', 'p') AND nspname !~ '^(pg_|information_schema$|walpost$)'
-                        AND NOT has_table_privilege(role.oid, pg_class.oid, 'SELECT')) AS is_only_application
+                ARRAY({schemas_to_create_in}) AS creates_in,
+                NOT EXISTS ({unreadable_outboxes}) AS reads_outboxes,
+                role.oid = datdba OR NOT EXISTS ({unreadable_user_tables}) AS is_only_application
          FROM pg_roles AS role, pg_database
-         WHERE datname = current_database() AND (role.oid = datdba OR rolname = ANY ($3::text[]::name[]))",
-        reads = reads_outbox("role")
+         WHERE datname = current_database() AND (role.oid = datdba OR rolname = ANY ($3::text[]::name[]))"
     )
 }
 

@@ -112,7 +112,7 @@ impl Planner<'_> {
             match self.enqueue_sql(wanted) {
                 Ok(sql) => self.enqueue_function(wanted, &sql),
                 Err(finding) if wanted.is_required => self.report(finding),
-                Err(finding) => self.report(Finding { severity: Severity::Note, ..finding }),
+                Err(finding) => self.report(finding.at_most(Severity::Note)),
             }
         }
     }

@@ -3,9 +3,10 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 
-use super::{Planner, subject_of};
+use super::Planner;
 use crate::admin::checks;
 use crate::admin::inspect::InspectedTable;
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
@@ -23,7 +24,7 @@ impl Planner<'_> {
                 self.missing_wal_outbox(wal, inspected);
             } else if wal.is_partitioned {
                 let message = "the table already exists, so --partitioned does not change it";
-                self.report(Finding::note(codes::OUTBOX_EXISTS, subject_of(table), message, ""));
+                self.report(Finding::note(codes::OUTBOX_EXISTS, Subject::outbox(table), message, ""));
             }
         }
         self.plan.findings.extend(checks::heirs(&self.facts.outboxes));

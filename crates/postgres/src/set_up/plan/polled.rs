@@ -10,12 +10,13 @@ use walpost_core::codes;
 use walpost_core::codes::Code;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::quoting::shell_word;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::severity::Severity;
 
 use super::privileges::with_url_of;
-use super::{Plan, Planner, Runner, subject_of};
+use super::{Plan, Planner, Runner};
 use crate::admin::inspect::Table;
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::objects::Object;
@@ -147,7 +148,7 @@ impl TablePlanner<'_> {
             let remedy = Hint::new("use the relay's role. If this is that role, then ").append(Hint::grant_to(role));
             Finding::error(
                 codes::OUTBOX_UPDATE_DENIED,
-                subject_of(table),
+                Subject::outbox(table),
                 "the role cannot read and change the table",
                 remedy,
             )
@@ -155,7 +156,7 @@ impl TablePlanner<'_> {
             let message = "row-level security may hide rows from the role";
             Finding::error(
                 codes::OUTBOX_UPDATE_DENIED,
-                subject_of(table),
+                Subject::outbox(table),
                 message,
                 Hint::new("run: ").sql(format!("ALTER ROLE {} BYPASSRLS", quote_identifier(role))),
             )
@@ -177,7 +178,7 @@ impl TablePlanner<'_> {
     }
 
     fn report(&mut self, severity: Severity, code: Code, message: &str, remedy: impl Into<Hint>) {
-        self.plan.findings.push(Finding::new(severity, code, subject_of(&self.outbox.table), message, remedy));
+        self.plan.findings.push(Finding::new(severity, code, Subject::outbox(&self.outbox.table), message, remedy));
     }
 
     fn refuse(&mut self, code: Code, message: &str, remedy: impl Into<Hint>) {

@@ -6,11 +6,12 @@ use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::quoting::shell_word;
 use walpost_core::table::TableName;
 
 use super::relay_tables::is_in_schema;
-use super::{Difference, Planner, Runner, subject_of};
+use super::{Difference, Planner, Runner};
 use crate::client::identifier::{quote_identifier, quote_table};
 use crate::objects::functions::enqueue_name;
 use crate::objects::{Functions, Object, RelayTable};
@@ -244,7 +245,7 @@ impl<'a> Planner<'a> {
         );
         self.report_unfinished(Finding::note(
             codes::OUTBOX_SELECT_DENIED,
-            subject_of(table),
+            Subject::outbox(table),
             message,
             Hint::grant_to(role),
         ));

@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 
 use super::privileges::with_url_of;
@@ -88,7 +89,7 @@ impl Planner<'_> {
             .walpost("init")
             .text(". With --dry-run, this command prints the SQL instead");
         let message = "the table lacks an index, which only its owner can create";
-        Some(Finding::error(codes::ROLE_NOT_TABLE_OWNER, name.to_string(), message, hint))
+        Some(Finding::error(codes::ROLE_NOT_TABLE_OWNER, Subject::other(&name), message, hint))
     }
 
     fn create_relay_table(&mut self, table: RelayTable, need: Need) {

@@ -4,6 +4,7 @@ use tokio_postgres::Row;
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 
 use super::{install, obstacles, publishes_id, uninstall, wants_order};
@@ -19,7 +20,6 @@ use crate::poll::triggers::{Bodies, Since, Trigger};
 use crate::poll::{Columns, Options, UnsentDeletes, search_path};
 use crate::set_up::PollSource;
 use crate::set_up::facts::polled::was_polled;
-use crate::set_up::plan::subject_of;
 use crate::set_up::step::Lock;
 
 const ACCEPT_INSERT_ORDER: &str =
@@ -198,7 +198,8 @@ impl Triggers {
             return None;
         };
         let message = format!("{evidence}, and the event of a row that is deleted before it is sent would be lost");
-        let finding = Finding::error(codes::POLL_DELETES_UNDECIDED, subject_of(&self.table), message, self.choices());
+        let finding =
+            Finding::error(codes::POLL_DELETES_UNDECIDED, Subject::outbox(&self.table), message, self.choices());
         self.awaits_decision.then_some(finding)
     }
 
@@ -250,7 +251,7 @@ impl Triggers {
             let message = format!("the table still has {}, which the settings turn off", named(&unwanted));
             findings.push(Finding::warning(
                 codes::POLL_TRIGGERS_UNUSED,
-                subject_of(&self.table),
+                Subject::outbox(&self.table),
                 message,
                 self.run_init(),
             ));
@@ -259,7 +260,7 @@ impl Triggers {
             let message = Vec::from_iter(problems.iter().map(|(problem, _)| problem.as_str())).join("; ");
             findings.push(Finding::warning(
                 codes::POLL_TRIGGERS_OMITTED,
-                subject_of(&self.table),
+                Subject::outbox(&self.table),
                 message,
                 hint.clone(),
             ));
@@ -273,7 +274,7 @@ impl Triggers {
         let hint =
             Hint::new(format!("stop all instances, and set id = \"{}\" under [poll.columns]. Then, ", Options::OWN_ID))
                 .append(self.run_init());
-        Finding::warning(codes::POLL_ID_ORDER, subject_of(&self.table), message, hint.also(ACCEPT_INSERT_ORDER))
+        Finding::warning(codes::POLL_ID_ORDER, Subject::outbox(&self.table), message, hint.also(ACCEPT_INSERT_ORDER))
     }
 
     fn choices(&self) -> Hint {

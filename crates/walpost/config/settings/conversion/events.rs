@@ -5,6 +5,7 @@ use std::path::Path;
 use walpost_core::codes;
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::problem::Problem;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{Input, Router, Target};
@@ -116,7 +117,7 @@ impl Conversion<'_> {
         let contracts = Contracts::compile(&files).map_err(|problems| {
             for problem in problems {
                 let path = directory.join(&problem.file).display().to_string();
-                self.error(&section.directory, problem.problem.clone().about(path));
+                self.error(&section.directory, problem.problem.clone().about(Subject::other(path)));
             }
         });
         let mut validation = Validation::new(contracts.ok()?);

@@ -3,6 +3,7 @@
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::inspect::{self, InspectedTable, Table};
@@ -73,7 +74,7 @@ pub(crate) async fn of_table(
         None => "set time_zone in [[outbox]] to that zone's IANA name".to_owned(),
     };
     let remedy = format!("{remedy}, or \"UTC\" if the application writes UTC there");
-    Ok(Some(Finding::warning(codes::TIME_ZONE_UNSET, format!("outbox {}", outbox.table), message, remedy)))
+    Ok(Some(Finding::warning(codes::TIME_ZONE_UNSET, Subject::outbox(&outbox.table), message, remedy)))
 }
 
 /// Returns an error if the server's time zone database lacks the outbox's `time_zone`.
@@ -88,7 +89,7 @@ pub(crate) async fn unknown_zone(
     }
     let message = format!("the server does not know the time zone {zone}");
     let remedy = "set time_zone to a name from pg_timezone_names";
-    Ok(Some(Finding::error(codes::TIME_ZONE_UNKNOWN, format!("outbox {}", outbox.table), message, remedy)))
+    Ok(Some(Finding::error(codes::TIME_ZONE_UNKNOWN, Subject::outbox(&outbox.table), message, remedy)))
 }
 
 /// Returns the time zone in which a table's writers start their sessions, unless it is UTC.

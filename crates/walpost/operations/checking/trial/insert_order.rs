@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::admin::inspect::Table;
 use walpost_postgres::sample::SampledRow;
@@ -100,7 +101,7 @@ pub(super) fn finding(settings: &Settings, sample: &Sample<'_>) -> Option<Findin
         sample.description
     );
     let hint = "insert each event with a statement of its own, or generate IDs that increase within a transaction";
-    let subject = format!("outbox {}", sample.outbox.table);
+    let subject = Subject::outbox(&sample.outbox.table);
     (shuffled >= MIN_SHUFFLED).then(|| Finding::warning(codes::ROWS_INSERTED_OUT_OF_ORDER, subject, message, hint))
 }
 

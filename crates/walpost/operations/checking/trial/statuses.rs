@@ -6,6 +6,7 @@ use walpost_core::codes;
 use walpost_core::connect::postgres_text::oid;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 
 use walpost_postgres::Error as PostgresError;
@@ -43,7 +44,7 @@ pub(crate) async fn findings(
 ) -> Result<Vec<Finding>, PostgresError> {
     let sample = StatusSample::read(sql, polled, shape).await?;
     let unlisted = sample.unlisted();
-    let has_failed = unlisted.as_ref().is_some_and(|finding| finding.severity == Severity::Error);
+    let has_failed = unlisted.as_ref().is_some_and(|finding| finding.severity() == Severity::Error);
     let older = if has_failed { None } else { sample.older_unlisted(sql, polled, pages).await? };
     Ok([unlisted, older, sample.zero_times()].into_iter().flatten().collect())
 }
@@ -69,7 +70,7 @@ pub(crate) async fn refusal(
 
 struct StatusSample {
     options: Options,
-    subject: String,
+    subject: Subject,
     /// Which rows were read, for messages.
     description: String,
     /// The status of each row, the newest first.
@@ -82,7 +83,7 @@ struct StatusSample {
 impl StatusSample {
     async fn read(sql: &sql::Session, polled: Polled<'_>, shape: &Table) -> Result<Self, PostgresError> {
         let options = polled.options.for_table(shape);
-        let subject = format!("outbox {}", polled.outbox.table);
+        let subject = Subject::outbox(&polled.outbox.table);
         if shape.kind_of(&options.columns.status).is_none() {
             return Ok(Self {
                 options,

@@ -42,11 +42,7 @@ impl Continuity<'_> {
             has_checkpoint_store: settings.checkpoint().is_beside_the_slot(),
             ..CatalogFacts::default()
         };
-        for record in records.outboxes.iter().filter(|record| record.ignored_since.is_some() && record.is_unlisted) {
-            if (OutboxRecords { session: sql, slot: settings.slot() }).was_written(&record.columns.table).await? {
-                catalog.written_unlisted.insert(record.columns.table.clone());
-            }
-        }
+        catalog.written_unlisted = self.written_unlisted(records).await?;
         if !event.needs_outboxes() {
             return Ok(catalog);
         }
@@ -60,24 +56,49 @@ impl Continuity<'_> {
         catalog.backlog = self.read_backlog(records, &catalog, event).await?;
         Box::pin(self.read_origins(records, &mut catalog)).await?;
         catalog.other_leaves = names_of_tables(sql, &other_leaves(records, &catalog)).await?;
+        self.read_details(records, &mut catalog).await?;
+        Ok(catalog)
+    }
+
+    /// Returns the recorded outboxes that the last instance ignored, and that may have had a row.
+    async fn written_unlisted(self, records: &Records) -> Result<BTreeSet<TableName>, PostgresError> {
+        let mut written = BTreeSet::new();
+        for record in &records.outboxes {
+            let table = &record.columns.table;
+            let was_ignored = record.is_unlisted && record.ignored_since.is_some();
+            if was_ignored && self.outbox_records().was_written(table).await? {
+                written.insert(table.clone());
+            }
+        }
+        Ok(written)
+    }
+
+    /// Reads more about each outbox that differs from its record, so that the planner can judge whether it has lost
+    /// rows. That also takes the relay's progress. It costs several queries, so the other outboxes do without.
+    async fn read_details(self, records: &mut Records, catalog: &mut CatalogFacts) -> Result<(), PostgresError> {
         let mut has_changed = false;
         for index in 0..catalog.outboxes.len() {
             let outbox = &catalog.outboxes[index];
-            if needs_details(records, &catalog, outbox) {
-                let mut found = details(self.store(), records, outbox).await?;
-                found.entries_of_former_publications = self.entries_of_former_publications(records, outbox).await?;
-                if outbox.is_pattern && outbox.was_unlisted {
-                    found.never_had_rows = !self.has_written_unlisted_table(&outbox.table).await?;
-                }
-                catalog.outboxes[index].details = found;
-                has_changed = true;
+            if !needs_details(records, catalog, outbox) {
+                continue;
             }
+            let mut found = details(self.store(), records, outbox).await?;
+            found.entries_of_former_publications = self.entries_of_former_publications(records, outbox).await?;
+            if outbox.is_pattern && outbox.was_unlisted {
+                found.never_had_rows = !self.has_written_unlisted_table(&outbox.table).await?;
+            }
+            catalog.outboxes[index].details = found;
+            has_changed = true;
         }
         if has_changed {
             self.read_checkpoint(records).await;
             records.horizon = self.store().horizon().await?;
         }
-        Ok(catalog)
+        Ok(())
+    }
+
+    fn outbox_records(&self) -> OutboxRecords<'_> {
+        OutboxRecords { session: self.sql, slot: self.settings.slot() }
     }
 
     async fn read_checkpoint(self, records: &mut Records) {
@@ -139,11 +160,11 @@ impl Continuity<'_> {
         Ok(())
     }
 
+    /// Marks the outboxes without a record that the last instance did not have.
     async fn mark_unlisted(self, records: &Records, outboxes: &mut [OutboxFacts]) -> Result<(), PostgresError> {
         let mut unrecorded: Vec<&TableName> = outboxes.iter().map(|outbox| &outbox.table).collect();
         unrecorded.retain(|table| records.outbox(table).is_none());
-        let store = OutboxRecords { session: self.sql, slot: self.settings.slot() };
-        let lacked = store.lacked_by_last_instance(&unrecorded).await?;
+        let lacked = self.outbox_records().lacked_by_last_instance(&unrecorded).await?;
         for outbox in outboxes {
             outbox.was_unlisted = lacked.contains(&outbox.table);
         }
@@ -154,7 +175,7 @@ impl Continuity<'_> {
     async fn has_written_unlisted_table(self, pattern: &TableName) -> Result<bool, PostgresError> {
         let mut tables = patterns::matching_tables(self.sql, self.settings).await?;
         tables.retain(|table| self.settings.pattern_of(table).is_some_and(|own| own.table == *pattern));
-        let store = OutboxRecords { session: self.sql, slot: self.settings.slot() };
+        let store = self.outbox_records();
         for table in store.lacked_by_last_instance(&Vec::from_iter(&tables)).await? {
             if store.was_written(&table).await? {
                 return Ok(true);
@@ -163,6 +184,7 @@ impl Continuity<'_> {
         Ok(false)
     }
 
+    /// Reads the start of the slot's backlog, if a publication may have changed since then.
     async fn read_backlog(
         self,
         records: &Records,
@@ -180,6 +202,7 @@ impl Continuity<'_> {
         backlog(self.sql, self.settings.slot(), &entries).await
     }
 
+    /// Returns the present entries of the publications that the record names, and the configuration no longer does.
     async fn entries_of_former_publications(
         self,
         records: &Records,
@@ -198,6 +221,7 @@ impl Continuity<'_> {
         Ok(entries_of_table(&outbox.table, &publications))
     }
 
+    /// Marks the attached partitions that the running stream omits, because it began before they were attached.
     async fn mark_omitted_partitions(self, outboxes: &mut [OutboxFacts]) -> Result<(), PostgresError> {
         let mut attachments = self.attachments.cloned();
         for leaf in outboxes.iter_mut().flat_map(|outbox| &mut outbox.leaves) {
@@ -212,12 +236,19 @@ impl Continuity<'_> {
     }
 }
 
+/// Returns the worst way in which inserts on this path miss the stream.
 fn bypass(path: &InsertPath, publications: &[Publication]) -> Option<Bypass> {
-    let findings = checks::bypasses(std::slice::from_ref(path), publications);
-    let errors = findings.iter().filter(|finding| finding.is_error());
-    errors.map(|error| if DIVERSIONS.contains(&error.code) { Bypass::Diverted } else { Bypass::Unstreamed }).max()
+    let mut worst = None;
+    for finding in checks::bypasses(std::slice::from_ref(path), publications) {
+        if finding.is_error() {
+            let bypass = if DIVERSIONS.contains(&finding.code) { Bypass::Diverted } else { Bypass::Unstreamed };
+            worst = worst.max(Some(bypass));
+        }
+    }
+    worst
 }
 
+/// Returns the tables and partitions that have a range, and belong to no outbox any more.
 fn other_leaves(records: &Records, catalog: &CatalogFacts) -> Vec<u32> {
     let mut ids: BTreeSet<u32> = records.ranges.iter().flatten().map(|range| range.leaf).collect();
     for leaf in catalog.outboxes.iter().flat_map(|outbox| &outbox.leaves) {

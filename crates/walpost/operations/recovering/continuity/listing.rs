@@ -8,6 +8,7 @@ use walpost_core::continuity::{Listing, OutboxFacts, Records};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
+use walpost_core::problem::subject::Subject;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::continuity::{Lister, UnprovenRows, stored_periods, stored_ranges};
 
@@ -77,7 +78,7 @@ fn report(before: &Records, outbox: &OutboxFacts, listing: &Listing, rows: Unpro
     let table = &outbox.table;
     let hint = Hint::new("pruning keeps them; for the ways to verify or remove them, run: ")
         .walpost("prune --older-than published");
-    let finding = Finding::warning(codes::ROWS_UNPROVEN, format!("outbox {table}"), message, hint);
+    let finding = Finding::warning(codes::ROWS_UNPROVEN, Subject::outbox(table), message, hint);
     let partition = (rows.leaf.name != *table).then(|| rows.leaf.name.to_string());
     log_finding!(&finding, %table, partition, rows = rows.count);
     // After a deliberate change, nothing is wrong with the stream. Only a prune cares, and it says so itself.

@@ -5,6 +5,7 @@ use walpost_core::continuity::{Certainty, Change, Obstacle, OpenGap, PlanNotice}
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::lasting::log_finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
@@ -38,7 +39,7 @@ pub(crate) enum SlotCondition {
 
 /// Returns the finding about a gap, without a next step.
 pub(crate) fn describe(table: &TableName, change: Change, certainty: Certainty) -> Finding {
-    let subject = format!("outbox {table}");
+    let subject = Subject::outbox(table);
     match certainty {
         Certainty::Possible => Finding::warning(codes::OUTBOX_ROWS_MAYBE_SKIPPED, subject, message(change), ""),
         Certainty::Probable => Finding::error(codes::OUTBOX_ROWS_SKIPPED, subject, message(change), ""),
@@ -125,7 +126,7 @@ pub(crate) fn adoptions(notices: &[PlanNotice], has_reader: bool) -> Vec<Finding
 
 /// Returns one of those warnings.
 pub(crate) fn adoption(table: &TableName, change: Change, has_reader: bool) -> Finding {
-    let finding = Finding { severity: Severity::Warning, ..describe(table, change, change.certainty()) };
+    let finding = describe(table, change, change.certainty()).at_most(Severity::Warning);
     if has_reader && !matches!(change, Change::Unlisted | Change::RecordsLost) {
         return finding.also(LET_THE_READER_PASS);
     }
@@ -226,7 +227,7 @@ pub(crate) fn still_open(table: &TableName, obstacle: Obstacle) -> Finding {
             accept("every row that is still there has been delivered; to give up the others", table),
         ),
     };
-    Finding::warning(codes::GAP_STAYS_OPEN, format!("outbox {table}"), "the gap stays open", hint).cause(cause)
+    Finding::warning(codes::GAP_STAYS_OPEN, Subject::outbox(table), "the gap stays open", hint).cause(cause)
 }
 
 /// Prints what a command has done for each gap. It uses stderr, because stdout may have records or JSON.

@@ -67,7 +67,7 @@ pub(crate) async fn missing_history(sql: &sql::Session) -> Result<Option<Finding
 pub(crate) async fn exists(sql: &sql::Session, settings: &Settings) -> Result<bool, SetupError> {
     // Reading the checkpoint can be slow, so the last entry comes first.
     if !RelayTable::History.is_usable(sql).await?
-        || history::latest(sql, settings.name(), OPERATION, "").await?.is_none_or(|last| last.finished_at.is_some())
+        || history::latest(sql, settings.name(), OPERATION).await?.is_none_or(|last| last.finished_at.is_some())
     {
         return Ok(false);
     }

@@ -4,6 +4,7 @@
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
@@ -44,7 +45,8 @@ pub(crate) async fn ask(
             let message =
                 "the table has rows that the stream will lack, so nothing is set up until you decide about them";
             let hint = choices(sql, settings, &undecided, extras).await?;
-            let finding = Finding::error(codes::ROWS_BEFORE_SLOT, format!("outbox {summary}"), message, hint);
+            let finding =
+                Finding::error(codes::ROWS_BEFORE_SLOT, Subject::other(format!("outbox {summary}")), message, hint);
             return Err(CommandError::refusal(&finding).into());
         }
         Some(Choice::Send) => {
@@ -75,7 +77,7 @@ pub(crate) async fn announce(sql: &sql::Session, settings: &Settings) -> Result<
     }
     let Some(summary) = tables::summary(&undecided(sql, settings, Joining::All).await?) else { return Ok(None) };
     let message = "the table has rows, which a new slot will lack. `init` asks whether to send them";
-    Ok(Some(Finding::note(codes::ROWS_BEFORE_SLOT, format!("outbox {summary}"), message, "")))
+    Ok(Some(Finding::note(codes::ROWS_BEFORE_SLOT, Subject::other(format!("outbox {summary}")), message, "")))
 }
 
 async fn undecided(
@@ -84,9 +86,6 @@ async fn undecided(
     joining: Joining<'_>,
 ) -> Result<Vec<TableName>, PostgresError> {
     let mut undecided = Vec::new();
-    if settings.is_imported {
-        return Ok(undecided);
-    }
     let candidates = match joining {
         Joining::All => without_decision(sql, settings).await?,
         Joining::Tables(added) => new_to_relay(sql, settings, added).await?,

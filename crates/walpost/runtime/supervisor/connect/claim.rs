@@ -9,9 +9,9 @@ use walpost_core::router::outbox::Outbox;
 
 use crate::backends::factory;
 use crate::operations::checking::reused_ids;
+use crate::operations::earlier;
 use crate::operations::reconfiguring::{added_outboxes, confirmation};
 use crate::operations::recovering::continuity;
-use crate::operations::rows::discarded;
 use crate::operations::setting_up::older_rows;
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::supervisor::continuity::{Checker, report_adoptions};
@@ -79,7 +79,7 @@ impl Supervisor {
         for finding in reused_ids::after_lost_commits(sql, &self.settings, server, stored.as_ref()).await? {
             raise_once(finding, Lifetime::HOUR);
         }
-        discarded::record_drops_in_table(sql, &self.settings).await;
+        earlier::record_drops_in_table(sql, &self.settings).await;
         // Before the claim, which would hide that there was no checkpoint.
         let start = Occasion::Start { position: *position, has_checkpoint: stored.is_some() };
         let status = self.recorder.status();

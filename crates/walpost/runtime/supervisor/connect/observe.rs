@@ -5,7 +5,6 @@ use std::sync::Arc;
 use walpost_core::codes;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
-use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::severity::Severity;
@@ -147,13 +146,13 @@ impl Supervisor {
             lasting::clear(codes::INSTANCE_DIFFERS, "name");
             return Ok(false);
         };
-        if finding.severity == Severity::Error {
+        if finding.severity() == Severity::Error {
             return Err(AttemptEnd::Unpublished(finding));
         }
         if !self.milestones.has_logged_difference {
             self.milestones.has_logged_difference = true;
             // The active instance warns if the difference outlasts a rolling update.
-            log_finding!(&Finding { severity: Severity::Note, ..finding.clone() });
+            log_finding!(&finding.clone().at_most(Severity::Note));
         }
         lasting::show_setting(finding, Lifetime::UNLESS_RENEWED);
         Ok(true)

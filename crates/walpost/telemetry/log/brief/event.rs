@@ -1,12 +1,15 @@
 //! Reads the fields of a log event.
 
+use std::error::Error;
 use std::fmt::Debug;
 
 use tracing::Level;
 use tracing::field::{Field, Visit};
 use walpost_core::codes::{self, Code};
 use walpost_core::problem::Problem;
-use walpost_core::problem::logged::{self, Logged};
+use walpost_core::problem::logged::attached;
+
+use crate::telemetry::log::Notice;
 
 #[derive(Debug)]
 pub(super) struct Event {
@@ -16,12 +19,13 @@ pub(super) struct Event {
     pub(super) problem: Option<Problem>,
     /// The problem in its field `reason`.
     pub(super) reason: Option<Problem>,
+    pub(super) notice: Option<Notice>,
 }
 
 impl Event {
     pub(super) fn read(traced: &tracing::Event<'_>) -> Self {
         let mut event =
-            Self { level: *traced.metadata().level(), fields: Vec::new(), problem: Logged::problem(), reason: None };
+            Self { level: *traced.metadata().level(), fields: Vec::new(), problem: None, reason: None, notice: None };
         traced.record(&mut event);
         event
     }
@@ -52,11 +56,18 @@ impl Event {
 
 impl Visit for Event {
     fn record_str(&mut self, field: &Field, value: &str) {
-        if field.name() == "reason" {
-            self.reason = logged::take_reason(value);
-        }
         // A newline in a value must not pass as the start of another entry.
         self.fields.push((field.name(), value.replace('\n', "\\n")));
+    }
+
+    fn record_error(&mut self, field: &Field, value: &(dyn Error + 'static)) {
+        if field.name() == "reason" {
+            self.reason = attached(value).cloned();
+        } else {
+            self.problem = attached(value).cloned();
+            self.notice = attached(value).cloned();
+        }
+        self.record_str(field, &value.to_string());
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {

@@ -3,6 +3,7 @@
 //! One outage causes many events, in several parts of the relay and at each retry. The reader gets its cause once, a
 //! reminder each minute, and a line when it has ended.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use tracing::Level;
@@ -10,6 +11,7 @@ use walpost_core::codes::{self, Code, Nature};
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
+use walpost_core::problem::subject::Subject;
 use walpost_core::rows::Name;
 use walpost_core::severity::Severity;
 
@@ -17,6 +19,7 @@ use super::event::Event;
 use crate::output::ProblemLines;
 use crate::report::repeats;
 use crate::telemetry::closed_route;
+use crate::telemetry::log::Notice;
 
 /// How long a problem is not told again.
 const SILENCE: Duration = Duration::from_mins(1);
@@ -58,7 +61,7 @@ const SHOWN_FIELDS: [&str; 9] =
 
 #[derive(Debug, Default)]
 pub(super) struct Story {
-    page_address: Option<String>,
+    page_address: Option<SocketAddr>,
     has_connected: bool,
     /// Whether the first login to the destination has worked, once it has been tried.
     is_destination_usable: Option<bool>,
@@ -93,17 +96,20 @@ impl Story {
         } else if RECOVERIES.contains(&code) {
             self.told.clear();
         }
+        match &event.notice {
+            Some(Notice::Starting { outboxes, destination }) => return Some(starting(outboxes, destination).into()),
+            Some(Notice::Listening(address)) => {
+                self.page_address = Some(page_address(*address));
+                return None;
+            }
+            Some(Notice::DestinationChecked { is_usable }) => {
+                self.is_destination_usable = Some(*is_usable);
+                return self.started().map(Into::into);
+            }
+            Some(Notice::EventFailed { .. }) | None => {}
+        }
         match code {
-            codes::STARTING => Some(starting(event).into()),
-            codes::HTTP_LISTENING => {
-                self.page_address = Some(event.text("address").replace("0.0.0.0", "127.0.0.1"));
-                None
-            }
             codes::STREAMING | codes::POLLING => self.connected().map(Into::into),
-            codes::DESTINATION_CHECKED => {
-                self.is_destination_usable = Some(event.text("usable") == "true");
-                self.started().map(Into::into)
-            }
             codes::STANDING_BY if !event.is_problem() => {
                 self.is_standing_by = true;
                 Some("standing by, because another instance is publishing".into())
@@ -200,10 +206,13 @@ impl Story {
     }
 }
 
-fn starting(event: &Event) -> String {
-    let outboxes = Vec::from_iter(event.text("outboxes").split(", ").map(str::to_owned));
-    let destination = event.text("destination");
-    format!("walpost {} publishes {} to {destination}", event.text("version"), repeats::first_few(&outboxes))
+fn starting(outboxes: &[String], destination: &str) -> String {
+    format!("walpost {} publishes {} to {destination}", env!("CARGO_PKG_VERSION"), repeats::first_few(outboxes))
+}
+
+/// Returns an address that a browser on this host can open.
+fn page_address(listening: SocketAddr) -> SocketAddr {
+    if listening.ip() == Ipv4Addr::UNSPECIFIED { (Ipv4Addr::LOCALHOST, listening.port()).into() } else { listening }
 }
 
 /// Returns the line for an event that needs no more than its message.
@@ -226,13 +235,13 @@ fn fields(event: &Event, is_shown: impl Fn(&str) -> bool) -> String {
 }
 
 fn has_failed(event: &Event) -> bool {
-    [Some(codes::ROW_DEAD_LETTERED), Some(codes::ROW_DEAD)].contains(&event.code())
+    matches!(event.notice, Some(Notice::EventFailed { .. }))
 }
 
 /// Returns what tells two entries with the same cause apart.
 fn subject(event: &Event, finding: &Finding, cause: Code) -> String {
-    if has_failed(event) {
-        return format!("{} {} {}", event.text("message_id"), event.text("row"), event.text("set_aside"));
+    if let Some(Notice::EventFailed { event_id, number }) = &event.notice {
+        return format!("{event_id:?} {number}");
     }
     if cause.entry().nature != Some(Nature::Passing) {
         return format!("{} {}", finding.subject, repeats::gist(finding));
@@ -247,9 +256,12 @@ fn finding(event: &Event, code: Code) -> Finding {
     if let Some(deferred) = event.reason.as_ref().filter(|reason| reason.code == codes::ROW_DEFERRED) {
         return closed_route::deferred(format!("its events are {}", Name::Deferred), deferred);
     }
-    if has_failed(event) {
-        let id = event.text("message_id");
-        let subject = if id.is_empty() { "an event".to_owned() } else { format!("the event {id}") };
+    if let Some(Notice::EventFailed { event_id, .. }) = &event.notice {
+        let subject = match event_id.as_deref() {
+            None | Some("") => "an event".to_owned(),
+            // A newline in the ID must not pass as the start of another entry.
+            Some(id) => format!("the event {}", id.replace('\n', "\\n")),
+        };
         let hint = Hint::new("to replay or drop it, start with: ").walpost("dlq list");
         return with_reason(Finding::warning(code, "", format!("{subject} has {}", Name::Failed), ""), event)
             .also(hint);
@@ -265,7 +277,7 @@ fn finding(event: &Event, code: Code) -> Finding {
         return Finding::of(Severity::Warning, "", Problem { what: problem.what.clone() + &shown, ..problem.clone() });
     }
     let what = event.text("message").to_owned() + &shown;
-    with_reason(Finding::warning(code, event.text("subject"), what, event.text("remedy")), event)
+    with_reason(Finding::warning(code, Subject::other(event.text("subject")), what, event.text("remedy")), event)
 }
 
 fn with_reason(finding: Finding, event: &Event) -> Finding {
@@ -288,7 +300,11 @@ mod tests {
         fields.push(("code", code.to_owned()));
         let reason = fields.iter().find(|(name, _)| *name == "reason");
         let reason = reason.map(|(_, text)| Problem::from_stored(codes::UNEXPECTED, text));
-        Event { level, fields, problem: None, reason }
+        Event { level, fields, problem: None, reason, notice: None }
+    }
+
+    fn noticed(code: &str, notice: Notice) -> Event {
+        Event { notice: Some(notice), ..event(Level::INFO, code, &[]) }
     }
 
     fn told(story: &mut Story, events: &[Event], now: Instant) -> String {
@@ -300,13 +316,13 @@ mod tests {
         let reason = Deferred::for_topic("orders", None, missing_topic()).problem();
         let warning =
             |code, id| Event { reason: Some(reason.clone()), ..event(Level::WARN, code, &[("message_id", id)]) };
-        let start = [("version", "1"), ("outboxes", "public.outbox"), ("destination", "Kafka at k:9092")];
+        let start = Notice::Starting { outboxes: vec!["public.outbox".into()], destination: "Kafka at k:9092".into() };
         let end = [("subject", "the topic \"orders\""), ("message", "no event is deferred any more")];
         let events = [
-            event(Level::INFO, "starting", &start),
-            event(Level::INFO, "http_listening", &[("address", "0.0.0.0:9464")]),
+            noticed("starting", start),
+            noticed("http_listening", Notice::Listening("0.0.0.0:9464".parse().unwrap())),
             event(Level::INFO, "streaming", &[]),
-            event(Level::INFO, "destination_checked", &[("usable", "true")]),
+            noticed("destination_checked", Notice::DestinationChecked { is_usable: true }),
             warning("record_refused", "1"),
             warning("row_deferred", "1"),
             warning("row_deferred", "2"),
@@ -315,7 +331,7 @@ mod tests {
             event(Level::INFO, "wait_ended", &end),
         ];
         let expected = [
-            "walpost 1 publishes public.outbox to Kafka at k:9092",
+            concat!("walpost ", env!("CARGO_PKG_VERSION"), " publishes public.outbox to Kafka at k:9092"),
             "ready; the status page is at http://127.0.0.1:9464",
             "warning: [rows_deferred] the topic \"orders\": its events are deferred",
             "cause: [topic_missing] it does not exist",
@@ -351,14 +367,16 @@ mod tests {
     fn a_relay_is_not_ready_before_the_destination_has_let_it_in() {
         let mut story = Story::default();
         assert_eq!(told(&mut story, &[event(Level::INFO, "streaming", &[])], Instant::now()), "");
-        let refused = event(Level::INFO, "destination_checked", &[("usable", "false")]);
+        let refused = noticed("destination_checked", Notice::DestinationChecked { is_usable: false });
         assert_eq!(told(&mut story, &[refused], Instant::now()), "started");
     }
 
     #[test]
     fn flood_of_failed_events_ends_in_a_pointer_and_hides_no_other_cause() {
-        let failed =
-            |id: &str, reason| event(Level::WARN, "row_dead_lettered", &[("message_id", id), ("reason", reason)]);
+        let failed = |id: &str, reason| Event {
+            notice: Some(Notice::EventFailed { event_id: Some(id.to_owned()), number: 0 }),
+            ..event(Level::WARN, "row_dead_lettered", &[("reason", reason)])
+        };
         let mut events = Vec::from_iter((0..100).map(|id| failed(&id.to_string(), "[record_too_large] a")));
         events.push(failed("other", "[headers_invalid] b"));
         let text = told(&mut Story::default(), &events, Instant::now());
