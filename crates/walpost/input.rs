@@ -3,12 +3,10 @@
 //! Every such file has a size limit and is UTF-8, or UTF-16 with a byte order mark.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
-use walpost_core::codes;
-use walpost_core::problem::Problem;
-use walpost_core::util::text_file::decode;
+use walpost_core::util::text_file::{decode, read_limited};
 
 /// The file name that stands for standard input on the command line.
 const STANDARD_INPUT: &str = "-";
@@ -20,7 +18,11 @@ pub(crate) fn read_argument(path: &Path, limit: u64) -> io::Result<String> {
 
 /// Like [`read_argument`], for a file that is not text.
 pub(crate) fn read_binary_argument(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    if path == Path::new(STANDARD_INPUT) { read_from(io::stdin().lock(), limit) } else { read_binary_file(path, limit) }
+    if path == Path::new(STANDARD_INPUT) {
+        read_limited(io::stdin().lock(), limit)
+    } else {
+        read_binary_file(path, limit)
+    }
 }
 
 /// Like [`read_argument`], but `-` is an ordinary file name.
@@ -30,18 +32,7 @@ pub(crate) fn read_file(path: &Path, limit: u64) -> io::Result<String> {
 
 /// Like [`read_file`], for a file that may not be text.
 pub(crate) fn read_binary_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    read_from(File::open(path)?, limit)
-}
-
-fn read_from(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let length = source.take(limit).read_to_end(&mut bytes)?;
-    if u64::try_from(length).is_ok_and(|length| length >= limit) {
-        let mebibytes = limit >> 20;
-        let what = format!("the file has {limit} bytes or more, and must be smaller than {mebibytes} MiB");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, Problem::new(codes::FILE_TOO_LARGE, what)));
-    }
-    Ok(bytes)
+    read_limited(File::open(path)?, limit)
 }
 
 /// Returns whether a nonexistent path looks like a file's content or a URL. Such a value may contain a secret, so
@@ -65,11 +56,13 @@ pub(crate) fn shown(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read as _;
+
     use super::*;
 
     #[test]
     fn rejects_oversized_files() {
-        assert!(read_from(io::repeat(b'a'), 1 << 20).unwrap_err().to_string().contains("1 MiB"));
-        assert_eq!(read_from(io::repeat(b'a').take((1 << 20) - 1), 1 << 20).unwrap().len(), (1 << 20) - 1);
+        assert!(read_limited(io::repeat(b'a'), 1 << 20).unwrap_err().to_string().contains("1 MiB"));
+        assert_eq!(read_limited(io::repeat(b'a').take((1 << 20) - 1), 1 << 20).unwrap().len(), (1 << 20) - 1);
     }
 }

@@ -8,6 +8,5 @@ pub mod options;
 pub mod quotable;
 #[cfg(test)]
 pub(crate) mod random;
-pub(crate) mod slab;
 pub mod text_file;
 pub mod topic_name;

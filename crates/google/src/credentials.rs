@@ -4,7 +4,6 @@
 //! found.
 
 use std::fs::File;
-use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -69,12 +68,7 @@ impl CredentialsFile {
     }
 
     fn read(path: &Path, name: String) -> Result<Self, LoginError> {
-        let read = || -> io::Result<Vec<u8>> {
-            let mut bytes = Vec::new();
-            File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
-            Ok(bytes)
-        };
-        match read() {
+        match File::open(path).and_then(|file| text_file::read_limited(file, MAX_FILE_BYTES)) {
             Ok(bytes) => Self::parse(&bytes, name),
             Err(error) => Err(LoginError::refused(
                 format!("cannot read {name}: {error}"),
@@ -85,9 +79,6 @@ impl CredentialsFile {
 
     fn parse(bytes: &[u8], name: String) -> Result<Self, LoginError> {
         let invalid = |problem: &str| LoginError::refused(format!("{name} {problem}"), USE_GOOGLES_FILE);
-        if bytes.len() as u64 > MAX_FILE_BYTES {
-            return Err(invalid("are larger than 1 MiB"));
-        }
         let text = text_file::decode(bytes)
             .map_err(|_| LoginError::refused(format!("{name} are not UTF-8 text"), "save the file as UTF-8"))?;
         if text.trim_ascii().is_empty() {
@@ -196,8 +187,7 @@ mod tests {
     #[test]
     fn errors_quote_nothing_from_the_file() {
         assert!(parse(b"\xef\xbb\xbf{\"type\":\r\n\"service_account\"}\r\n").is_ok());
-        let large = vec![b' '; 2 << 20];
-        for text in [&b""[..], b"hunter2", b"\"hunter2\"", b"{\"type\": \"hunter2\"}", b"\xff\xfe{\0", &large] {
+        for text in [&b""[..], b"hunter2", b"\"hunter2\"", b"{\"type\": \"hunter2\"}", b"\xff\xfe{\0"] {
             assert!(!parse(text).err().unwrap().to_string().contains("hunter2"));
         }
     }

@@ -3,6 +3,9 @@
 
 use std::fmt::Write;
 
+use textwrap::{Options, WordSplitter};
+use walpost_core::quoting::is_terminal_control;
+
 use super::text::{Reference, literal, quoted, redacted, translate};
 use crate::Support;
 use crate::options::DECIDE_PREFIX;
@@ -189,21 +192,12 @@ impl Draft {
 
 /// Writes a comment, wrapped at whitespace.
 pub fn wrap(out: &mut String, prefix: &str, text: &str) {
-    let mut line = String::new();
+    let words: Vec<&str> = text.split_whitespace().collect();
     // TOML forbids control characters in comments, and they should not reach a terminal either.
-    let text: String =
-        text.chars().map(|ch| if ch.is_control() && !ch.is_whitespace() { '\u{FFFD}' } else { ch }).collect();
-    for word in text.split_whitespace() {
-        if !line.is_empty() && prefix.len() + line.chars().count() + 1 + word.chars().count() > WIDTH {
-            let _ = writeln!(out, "{prefix}{line}");
-            line.clear();
-        }
-        if !line.is_empty() {
-            line.push(' ');
-        }
-        line.push_str(word);
-    }
-    let _ = writeln!(out, "{prefix}{line}");
+    let text = words.join(" ").replace(is_terminal_control, "\u{FFFD}");
+    let options = Options::new(WIDTH).initial_indent(prefix).subsequent_indent(prefix).break_words(false);
+    *out += &textwrap::fill(&text, options.word_splitter(WordSplitter::NoHyphenation));
+    out.push('\n');
 }
 
 #[cfg(test)]

@@ -6,6 +6,9 @@
 //!
 //! The event loop only queues finished attempts. The [exporter](export) has its own thread, and a full queue drops
 //! spans, so a slow receiver never delays an event.
+//!
+//! The crate `opentelemetry-otlp` would replace only the encoding and the posting, and would bring OpenTelemetry's SDK
+//! and a second HTTP client. This module uses the client that the destinations use, with the same TLS settings.
 
 mod client;
 mod export;

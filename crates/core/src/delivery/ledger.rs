@@ -11,13 +11,14 @@
 
 use std::collections::VecDeque;
 
+use slab::Slab;
+
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{DeadLetterId, WalRow};
 use crate::port::Ticket;
 use crate::position::Identity;
 use crate::record::Record;
 use crate::time::Timestamp;
-use crate::util::slab::Slab;
 
 /// The position before which all rows are settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,6 @@
-//! Decodes the text files that users supply.
+//! Limits and decodes the text files that users supply.
+
+use std::io::{self, Read};
 
 use crate::codes;
 use crate::problem::Problem;
@@ -18,9 +20,9 @@ impl NotText {
 
 crate::error_with_problem!(NotText);
 
-impl From<NotText> for std::io::Error {
+impl From<NotText> for io::Error {
     fn from(error: NotText) -> Self {
-        Self::new(std::io::ErrorKind::InvalidData, error.problem())
+        Self::new(io::ErrorKind::InvalidData, error.problem())
     }
 }
 
@@ -45,6 +47,18 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
 pub fn without_final_newline(text: &str) -> &str {
     let (value, blank) = text.split_at(text.trim_end().len());
     blank.find(['\r', '\n']).and_then(|spaces| text.get(..value.len() + spaces)).unwrap_or(text)
+}
+
+/// Reads a whole file, and fails as soon as it has `limit` bytes.
+pub fn read_limited(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let length = source.take(limit).read_to_end(&mut bytes)?;
+    if u64::try_from(length).is_ok_and(|length| length >= limit) {
+        let mebibytes = limit >> 20;
+        let what = format!("the file has {limit} bytes or more, and must be smaller than {mebibytes} MiB");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, Problem::new(codes::FILE_TOO_LARGE, what)));
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! Properties whose values come from files. Each new client reads them again, so that a rotation needs no restart.
 
 use std::fs::File;
-use std::io::Read as _;
 
-use walpost_core::util::text_file::{decode, without_final_newline};
+use walpost_core::util::text_file::{decode, read_limited, without_final_newline};
 
 use super::Settings;
 
@@ -33,11 +32,7 @@ impl Settings {
 
 /// Returns a file's text without its final line break.
 pub(crate) fn read(path: &str) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    let length = File::open(path).and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes));
-    if length.map_err(|error| error.to_string())? as u64 > MAX_BYTES {
-        return Err("the file is larger than 1 MiB".to_owned());
-    }
+    let bytes = File::open(path).and_then(|file| read_limited(file, MAX_BYTES)).map_err(|error| error.to_string())?;
     let text = decode(&bytes).map_err(|error| error.to_string())?;
     match without_final_newline(&text) {
         "" => Err("the file is empty".to_owned()),

@@ -1,14 +1,12 @@
 //! Builds the text of the file, with the CHECK and DECIDE comments that the importer also writes.
 
 use walpost_core::quoting::{is_terminal_control, toml_string};
+use walpost_import::draft::wrap;
 use walpost_import::options::DECIDE_PREFIX;
 use walpost_import::text::literal;
 
 /// The value of a line whose only purpose is to make walpost reject the file.
 const BLOCKED: &str = "delete this line when decided";
-
-/// The column at which comments wrap.
-const WIDTH: usize = 120;
 
 #[derive(Debug, Default)]
 pub(super) struct Draft {
@@ -49,17 +47,10 @@ impl Draft {
     }
 
     pub(super) fn comment(&mut self, text: &str) {
-        let mut line = String::from("#");
-        for word in text.split_whitespace() {
-            if line.len() > 1 && line.chars().count() + 1 + word.chars().count() > WIDTH {
-                self.raw(&line);
-                line.truncate(1);
-            }
-            line.push(' ');
-            line += &word.replace(is_terminal_control, "\u{FFFD}");
-        }
-        if line.len() > 1 {
-            self.raw(&line);
+        let mut comment = String::new();
+        wrap(&mut comment, "# ", text);
+        for line in comment.lines().filter(|line| !line.is_empty()) {
+            self.raw(line);
         }
     }
 
