@@ -14,7 +14,7 @@ pub enum Subject {
     /// An outbox.
     Outbox(Arc<TableName>),
     /// A part of an outbox, such as one of its headers.
-    InOutbox(Arc<TableName>, Arc<str>),
+    InOutbox(Arc<PartOfOutbox>),
     /// A Kafka topic.
     Topic(Arc<str>),
     /// A publication.
@@ -27,6 +27,13 @@ pub enum Subject {
     Other(Arc<str>),
 }
 
+/// A part of an outbox.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PartOfOutbox {
+    table: TableName,
+    name: String,
+}
+
 impl Subject {
     /// Returns the subject for an outbox.
     #[must_use]
@@ -35,8 +42,8 @@ impl Subject {
     }
 
     /// Returns the subject for a part of an outbox.
-    pub fn in_outbox(table: &TableName, part: impl Into<Arc<str>>) -> Self {
-        Self::InOutbox(Arc::new(table.clone()), part.into())
+    pub fn in_outbox(table: &TableName, name: impl Into<String>) -> Self {
+        Self::InOutbox(Arc::new(PartOfOutbox { table: table.clone(), name: name.into() }))
     }
 
     /// Returns the subject for a Kafka topic.
@@ -73,7 +80,7 @@ impl fmt::Display for Subject {
         match self {
             Self::Relay => Ok(()),
             Self::Outbox(table) => write!(f, "outbox {table}"),
-            Self::InOutbox(table, part) => write!(f, "outbox {table}, {part}"),
+            Self::InOutbox(part) => write!(f, "outbox {}, {}", part.table, part.name),
             Self::Topic(name) => write!(f, "topic \"{name}\""),
             Self::Publication(name) => write!(f, "publication \"{name}\""),
             Self::Role(name) => write!(f, "role \"{name}\""),

@@ -64,7 +64,7 @@ impl Report<'_> {
     }
 
     fn add(&mut self, severity: Severity, code: Code, message: String, remedy: impl Into<Hint>) {
-        self.found.push(Finding::new(severity, code, Subject::outbox(&self.outbox), message, remedy));
+        self.found.push(Finding::new(severity, code, Subject::outbox(self.outbox), message, remedy));
     }
 
     fn child(&mut self, Target { name, .. }: &Target) {
