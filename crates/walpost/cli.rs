@@ -14,6 +14,7 @@ mod execute;
 mod help;
 mod import;
 mod leading_config;
+mod passwords;
 mod pause;
 mod reference;
 mod repair;
@@ -428,10 +429,14 @@ enum Config {
 /// Parses the arguments and runs the command.
 #[must_use]
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> Exit {
-    match Cli::try_parse_from(leading_config::move_to_subcommand(&Cli::command(), arguments)) {
+    let arguments = leading_config::move_to_subcommand(&Cli::command(), arguments);
+    match Cli::try_parse_from(&arguments) {
         Ok(cli) if effect::has_doubtful_target(&cli.command) => Exit::Configuration,
         Ok(cli) => perform(cli.command),
         Err(error) => {
+            // A usage error quotes the argument, so it comes from arguments without passwords.
+            let masked = Cli::try_parse_from(arguments.iter().map(passwords::masked));
+            let error = masked.err().unwrap_or_else(|| clap::Error::new(error.kind()));
             let printed = error.print();
             if let Some(hint) = config_flag_hint(&error) {
                 output::error_line(hint);

@@ -119,6 +119,7 @@ fn usage_errors_go_to_stderr_and_exit_with_2() {
         (&["checkpoint", "copy"], "--to"),
         (&["checkpoint", "copy", "--to", "slot"], "postgres … kafka … file:"),
         (&["dlq"], "replay"),
+        (&["status", "postgres://me:hunter2@db/shop"], "'postgres://me:***@db/shop'"),
         (&["dlq", "show"], "<ID>"),
         (&["dlq", "show", "abc"], "walpost dlq list"),
         (&["config", "check", "walpost.toml"], "-c walpost.toml"),

@@ -28,6 +28,18 @@ fn cascade_into_the_outbox_is_reported_and_stops_a_prune() {
 }
 
 #[test]
+fn only_a_foreign_key_that_clears_the_key_column_is_reported() {
+    let rig = Polling::ready("poll_set_null");
+    rig.sql("CREATE TABLE orders (id text PRIMARY KEY)");
+    rig.sql("ALTER TABLE outbox ADD other text REFERENCES orders ON DELETE SET NULL");
+    assert!(!rig.call(&["check"]).output.contains("[poll_rows_cascade]"));
+    rig.sql(
+        "ALTER TABLE outbox ADD CONSTRAINT of_order FOREIGN KEY (aggregate_id) REFERENCES orders ON DELETE SET NULL",
+    );
+    rig.call(&["check"]).assert_said(0, &["[poll_rows_cascade] … of_order … clears the key"]);
+}
+
+#[test]
 fn unsent_rows_in_a_renamed_outbox_are_reported() {
     let rig = Polling::ready("poll_renamed");
     rig.write(1, 1, 1);

@@ -176,7 +176,8 @@ fn check_and_status_name_a_replication_factor_that_the_brokers_refuse() {
 #[test]
 #[ignore = "slow: starts three brokers"]
 fn created_topic_with_three_replicas_needs_two_in_sync() {
-    let broker = || Kafka::builder().property("default.replication.factor", "3");
+    // The brokers keep Kafka's default of one replica.
+    let broker = Kafka::builder;
     let first = broker().start().unwrap();
     let _others = ["2", "3"].map(|id| broker().property("node.id", id).beside(&first).start().unwrap());
     let mut rig = Rig::empty_on(shared_postgres(), first.endpoint(), "min_in_sync");

@@ -28,6 +28,7 @@ use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::monitoring::delivery::{Unsettled, Watch};
 use crate::operations::monitoring::slot_copy;
+use crate::operations::pausing;
 use crate::operations::reconfiguring::{added_outboxes, publisher};
 use crate::operations::rows::discarded;
 use crate::operations::setting_up::polled::Polled;
@@ -103,6 +104,7 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     if !settings.is_polling() && settings.dead_letter().is_used() {
         drop_dead_letters(settings, &removal).await?;
     }
+    pausing::end_all(sql, settings).await?;
     sql.execute_batch(&deletes).await?;
     entry.finish(0).await;
     if settings.is_polling() {

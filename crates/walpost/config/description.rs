@@ -133,6 +133,10 @@ impl StoredKeys {
 /// Converts the value of `key`, or a part of it.
 fn expanded(key: &str, value: &Spanned<DeValue<'_>>, env: &dyn Environment) -> Value {
     match value.get_ref() {
+        // Some HTTP APIs take their key in the body. No command without a file builds a record for anyone to read.
+        DeValue::String(text) if key == "body" && (overrides::place(value).is_some() || has_reference(text)) => {
+            json!("***")
+        }
         DeValue::String(text) if overrides::place(value).is_some() => {
             if LISTS.contains(&key) {
                 text.split(',').map(str::trim).collect()
@@ -151,6 +155,10 @@ fn expanded(key: &str, value: &Spanned<DeValue<'_>>, env: &dyn Environment) -> V
             table.iter().map(|(name, value)| (name.get_ref().to_string(), expanded(key, value, env))).collect(),
         ),
     }
+}
+
+fn has_reference(text: &str) -> bool {
+    text.split("$$").any(|part| part.contains("${"))
 }
 
 impl Description {
@@ -302,7 +310,8 @@ mod tests {
     #[test]
     fn stores_no_secret() {
         let file = "sink.type = 'stdout'\nhttp.token = 'hunter2hunter2hunter2'\n[[outbox]]\ntable = 'a.b'\n\
-                    headers = { authorization = 'hunter2' }";
+                    headers = { authorization = 'hunter2' }\n\
+                    body = { key = '${NO_SUCH_VARIABLE:-hunter2}', login = { keys = ['a ${env:NO_SUCH_KEY:-hunter2}'] } }";
         let stored = json!(Description::of(&parse(file))).to_string();
         assert!(stored.contains("a.b") && !stored.contains("hunter2"), "{stored}");
     }

@@ -408,8 +408,8 @@ section! {
         /// The path of the checkpoint file. Required with `store = "file"`, and an error with any other store. Its
         /// directory must exist, outlive the container and support `fsync`.
         path: Option<Text> = None, "\"/var/lib/walpost/checkpoint\"" | "\"/var/lib/walpost/other\"";
-        /// The checkpoint topic for `store = "kafka"`. `walpost init` creates it with one partition and the brokers'
-        /// default replication factor. Change it to fit your naming rules or ACLs.
+        /// The checkpoint topic for `store = "kafka"`. `walpost init` creates it with one partition and, if there
+        /// are enough brokers, three replicas. Change it to fit your naming rules or ACLs.
         topic: Text = Text::from("walpost.checkpoint"), "\"orders.checkpoint\"" | "\"walpost.checkpoint\"";
         /// With `store = "kafka"`, the target duration of a Kafka transaction. After this time, walpost commits the
         /// events and their checkpoint at the next source transaction boundary. It commits immediately if no more

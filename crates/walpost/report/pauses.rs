@@ -33,6 +33,13 @@ pub(crate) fn as_json(pauses: &Pauses) -> Vec<PauseEntry<'_>> {
     entries
 }
 
+impl PauseEntry<'_> {
+    /// Removes the operator and the note, which is free text and may name a customer.
+    pub(crate) fn anonymous(self) -> Self {
+        Self { by: "", note: None, ..self }
+    }
+}
+
 /// Returns the lines of a report.
 pub(super) fn lines(pauses: &Pauses, hides_names: bool) -> Vec<Line> {
     let mut lines = Vec::new();

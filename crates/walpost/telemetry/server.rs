@@ -225,7 +225,11 @@ impl Handler {
             body["events_per_second"] = json!(self.history().recent_rate());
             body["pending_events"] = json!(facts.pending_events());
             body["oldest_pending_seconds"] = json!(facts.oldest_pending_seconds());
-            body["paused"] = json!(pauses::as_json(facts.pauses()));
+            let mut paused = pauses::as_json(facts.pauses());
+            if access == Access::Counts {
+                paused = paused.into_iter().map(pauses::PauseEntry::anonymous).collect();
+            }
+            body["paused"] = json!(paused);
             body["details"] = json!(details(facts.reasons(), &warnings, &findings));
         }
         let code = if health.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

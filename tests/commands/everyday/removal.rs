@@ -40,6 +40,20 @@ fn the_printed_sql_leaves_only_a_writable_outbox() {
 }
 
 #[test]
+fn a_new_relay_does_not_inherit_a_pause() {
+    for mode in MODES {
+        let shop = prepare(mode);
+        call(&shop, "run --drain").assert_success();
+        call(&shop, "pause").assert_success();
+        call(&shop, "remove --accept-loss --yes").assert_success();
+        call(&shop, "init").assert_success();
+        shop.insert(ROUTE, "1", "1").unwrap();
+        call(&shop, "run --drain").assert_success();
+        assert_eq!(values(&shop, ROUTE), ["1"]);
+    }
+}
+
+#[test]
 fn an_accepted_loss_makes_drops_and_spares_the_other_relay() {
     let shop = prepare(Mode::Wal);
     let shell = shell(&shop);

@@ -98,7 +98,7 @@ section! {
     POLL_TRIGGERS_UNUSED = "poll_triggers_unused" (Lasting):
         "A table has a trigger that the settings turn off, or is no longer polled. Run the hint's command as its owner.";
     POLL_ROWS_CASCADE = "poll_rows_cascade" (Lasting):
-        "A foreign key with `ON DELETE CASCADE` can delete unsent rows. Drop it, or make it `ON DELETE SET NULL`.";
+        "A foreign key can delete unsent rows with `ON DELETE CASCADE`, or clear their key with `SET NULL`. Drop it.";
     POLL_DUE_TIME_UNUSED = "poll_due_time_unused" (Lasting):
         "Rows are scheduled far ahead, but retention counts from their insert. Set `poll.due_column`.";
     POLL_SETTINGS_DIFFER = "poll_settings_differ" (Lasting):

@@ -22,6 +22,9 @@ const DEFAULTS_TIMEOUT_MS: u16 = 2000;
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
+/// Stands for a number that the brokers choose.
+const BROKERS_DEFAULT: i32 = -1;
+
 type Admin = AdminClient<DefaultClientContext>;
 
 /// A topic to create. A number of -1 stands for the broker's default.
@@ -40,23 +43,47 @@ pub(crate) struct Refusal {
 
 impl NewTopic<'_> {
     /// Returns `false` if the topic exists already. Blocks the thread.
-    ///
-    /// A topic with three replicas gets `min.insync.replicas=2`. With Kafka's default of 1, a broker acknowledges a
-    /// record that only it has.
     pub(crate) fn create(&self, settings: &Settings) -> Result<bool, Refusal> {
         let admin = super::admin(settings)
             .map_err(|error| refusal(Code::InvalidConfig, &super::creation_problem(&error).without_code()))?;
-        if self.may_need_min_in_sync() {
-            let broker = broker_config(&admin);
-            if self.needs_min_in_sync(|name| value_of(broker.as_ref()?, name)?.parse().ok()) {
-                match self.request(&admin, &[&self.config[..], &[(MIN_IN_SYNC, "2")]].concat()) {
-                    // Some services choose this setting themselves.
-                    Err(Refusal { code: Code::PolicyViolation | Code::InvalidConfig, .. }) => {}
-                    outcome => return outcome,
-                }
+        let needs_defaults = self.replication_factor == BROKERS_DEFAULT || self.may_need_min_in_sync();
+        let broker = if needs_defaults { broker_config(&admin) } else { None };
+        let broker_default = |name: &str| value_of(broker.as_ref()?, name)?.parse().ok();
+        for replication_factor in self.safer_factors(broker_default("default.replication.factor")) {
+            let safer = Self { replication_factor, config: self.config.clone(), ..*self };
+            match safer.create_with(&admin, broker_default) {
+                // The cluster has too few brokers, or is a service that chooses the factor itself.
+                Err(Refusal {
+                    code: Code::InvalidReplicationFactor | Code::PolicyViolation | Code::InvalidConfig,
+                    ..
+                }) => {}
+                outcome => return outcome,
             }
         }
-        self.request(&admin, &self.config)
+        self.create_with(&admin, broker_default)
+    }
+
+    /// Returns the replication factors to try before the brokers' default, which is 1 unless someone has changed it.
+    ///
+    /// The controller's answer decides how many brokers there are, because the metadata lacks those that are restarting.
+    fn safer_factors(&self, brokers_default: Option<i32>) -> Vec<i32> {
+        if self.replication_factor != BROKERS_DEFAULT {
+            return Vec::new();
+        }
+        [3, 2].into_iter().filter(|factor| Some(*factor) > brokers_default).collect()
+    }
+
+    /// A topic with three replicas gets `min.insync.replicas=2`. With Kafka's default of 1, a broker acknowledges a
+    /// record that only it has.
+    fn create_with(&self, admin: &Admin, broker_default: impl Fn(&str) -> Option<i32>) -> Result<bool, Refusal> {
+        if self.may_need_min_in_sync() && self.needs_min_in_sync(broker_default) {
+            match self.request(admin, &[&self.config[..], &[(MIN_IN_SYNC, "2")]].concat()) {
+                // Some services choose this setting themselves.
+                Err(Refusal { code: Code::PolicyViolation | Code::InvalidConfig, .. }) => {}
+                outcome => return outcome,
+            }
+        }
+        self.request(admin, &self.config)
     }
 
     fn may_need_min_in_sync(&self) -> bool {
@@ -66,7 +93,7 @@ impl NewTopic<'_> {
     /// A stricter default of the brokers stays. With too few replicas, the setting would block every write.
     fn needs_min_in_sync(&self, broker_default: impl Fn(&str) -> Option<i32>) -> bool {
         let replicas = match self.replication_factor {
-            -1 => broker_default("default.replication.factor"),
+            BROKERS_DEFAULT => broker_default("default.replication.factor"),
             replicas => Some(replicas),
         };
         replicas >= Some(3) && broker_default(MIN_IN_SYNC).is_none_or(|default| default < 2)
@@ -144,6 +171,21 @@ unsafe fn outcome_of(event: *mut c::rd_kafka_event_t) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_topic_without_a_replication_factor_gets_as_many_replicas_as_it_can_up_to_three() {
+        for (replication_factor, brokers_default, expected) in [
+            (-1, Some(1), &[3, 2][..]),
+            (-1, None, &[3, 2]),
+            (-1, Some(2), &[3]),
+            (-1, Some(3), &[]),
+            (-1, Some(5), &[]),
+            (1, Some(1), &[]),
+        ] {
+            let topic = NewTopic { name: "orders", partitions: 1, replication_factor, config: Vec::new() };
+            assert_eq!(topic.safer_factors(brokers_default), expected, "{replication_factor} {brokers_default:?}");
+        }
+    }
 
     #[test]
     fn only_a_topic_with_three_replicas_and_no_stricter_setting_gets_min_in_sync() {

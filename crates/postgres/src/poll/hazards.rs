@@ -51,8 +51,17 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
             codes::POLL_ROWS_CASCADE,
             &subject,
             message,
-            "drop the foreign key, or make it ON DELETE SET NULL",
+            "drop the foreign key, because an event outlives the row that it is about",
         ));
+    }
+
+    if let Some(key) = key_cleared_by(session, table).await? {
+        let message = format!(
+            "deleting a row through the foreign key {key} clears the key of events that are not published yet, so they \
+             go out in no order"
+        );
+        let hint = "drop the foreign key, because an event outlives the row that it is about";
+        findings.push(Finding::warning(codes::POLL_ROWS_CASCADE, &subject, message, hint));
     }
 
     if table.options.settings.is_ordered && !table.outbox.router.mapping().is_keyless {
@@ -61,6 +70,22 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
 
     findings.extend(operating_hazards(session, table, &subject).await?);
     Ok(findings)
+}
+
+/// Returns a foreign key with `ON DELETE SET NULL` or `SET DEFAULT` that includes the key column.
+async fn key_cleared_by(session: &Session, table: &PolledTable) -> Result<Option<String>, Error> {
+    let mapping = table.outbox.router.mapping();
+    if mapping.is_keyless {
+        return Ok(None);
+    }
+    let query = format!(
+        "SELECT format('%I to %s', conname, confrelid::regclass)
+         FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
+         WHERE conrelid IN ({}) AND confdeltype IN ('n', 'd') AND attname = {} ORDER BY conparentid",
+        with_partitions(&table.outbox.table),
+        quote_literal(&mapping.key_column)
+    );
+    first_text(session, &query).await
 }
 
 /// Returns what slows the reads, or makes rows miss their time or their relay.

@@ -53,8 +53,8 @@ section! {
         /// - `kafka`: in the compacted topic named by `topic`. It requires the `kafka` sink. Choose it to keep dead
         ///   letters out of the source database.
         store: Option<DlqStoreChoice> = None, "\"kafka\"" | "\"postgres\"";
-        /// The DLQ topic for `store = "kafka"`. `walpost init` creates it with one partition and the brokers' default
-        /// replication factor. Several relays may share it. Change it to fit your naming rules or ACLs.
+        /// The DLQ topic for `store = "kafka"`. `walpost init` creates it with one partition and, if there are
+        /// enough brokers, three replicas. Several relays may share it. Change it to fit your naming rules or ACLs.
         topic: Text = Text::from("walpost.dead_letters"), "\"orders.dead_letters\"" | "\"walpost.dead_letters\"";
         /// What to do with a row that cannot be converted to a record, or that the broker rejects permanently.
         ///

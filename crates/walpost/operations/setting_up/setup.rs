@@ -535,11 +535,7 @@ impl Preparation {
 
     async fn create_checkpoint_topic(&self) -> Result<(), SetupError> {
         if let Some(place) = self.store.create().await? {
-            tracing::info!(
-                code = "checkpoint_topic_created",
-                place,
-                "created the checkpoint topic with the brokers' default replication factor"
-            );
+            tracing::info!(code = "checkpoint_topic_created", place, "created the checkpoint topic");
         }
         Ok(())
     }
@@ -570,7 +566,7 @@ pub(crate) async fn create_dlq_topic(settings: &Settings) -> Result<Option<Strin
         return Ok(None);
     }
     let place = AnyDlq::new(settings).create().await?;
-    Ok(place.map(|place| format!("created the DLQ topic with the brokers' default replication factor: {place}")))
+    Ok(place.map(|place| format!("created the DLQ topic: {place}")))
 }
 
 /// Loads the checkpoint after other producers' open transactions have ended.

@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::time::Instant;
 
+use walpost_postgres::own_records::pause::{Pause, Pauses};
 use walpost_postgres::{ConnectionSettings, Endpoint, SlotName};
 use walpost_testkit::exposition::Page;
 use walpost_testkit::relay::{Says, ask, ask_with};
@@ -76,6 +77,21 @@ fn other_host_gets_counts_and_codes_but_the_same_metrics_and_probes() {
     assert!(data.contains(r#""open":3"#), "{data}");
     assert!(get("/readyz").contains("orders.internal") && get("/metrics").contains("orders_db"));
     assert!(ask(address, "GET", "/status.json").unwrap().body.contains("orders.internal"));
+}
+
+#[test]
+fn other_host_learns_of_a_pause_but_not_who_has_made_it_or_why() {
+    let status = SharedStatus::new(Clock::start());
+    let pause = Pause { by: "private@host".to_owned(), since: 0, note: Some("private note".to_owned()) };
+    let topics = [("billing".to_owned(), pause.clone())].into();
+    status.lock().pauses = Pauses { relay: Some(pause), topics, ..Pauses::default() };
+    let address = start_server(&status);
+    let get = |path| ask_with(address, "GET", path, &["Host: relay.test"]).unwrap().body;
+    for path in ["/readyz", "/livez", "/status.json", "/metrics"] {
+        assert!(!get(path).contains("private"), "{path}");
+    }
+    assert!(get("/readyz").contains("billing"));
+    assert!(ask(address, "GET", "/readyz").unwrap().body.contains("private note"));
 }
 
 #[test]
