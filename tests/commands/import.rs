@@ -298,6 +298,21 @@ fn imports_a_position_into_an_edited_config() {
     assert!(checkpoint.exists());
 }
 
+/// After a crash, the statistics no longer show that the connector has read the slot.
+#[test]
+fn a_handover_gets_no_question_about_older_rows_even_without_statistics() {
+    let handover = Handover::new("handed_unread");
+    let rig = &handover.rig;
+    rig.insert("published", 0, 1);
+    rig.drop_slot();
+    rig.sql("DROP SCHEMA walpost CASCADE");
+    rig.sql(&format!("SELECT pg_create_logical_replication_slot('{}', 'pgoutput')", rig.database.name()));
+    rig.insert("waiting", 0, 2);
+    let imported = import(&[&handover.connector, "--checkpoint"]);
+    assert!(imported.status.success(), "{}", text(&imported.stderr));
+    assert_eq!(handover.published().len(), 2);
+}
+
 #[test]
 fn offset_within_a_transaction_publishes_only_the_remaining_rows() {
     let handover = Handover::new("handed_within");

@@ -229,9 +229,9 @@ fn slot(options: &mut OptionMap, draft: &mut Draft) {
     };
     draft.check(&format!(
         "plugin.name = {plugin}{why}: slot.name = {} uses this plugin, but walpost only reads pgoutput, so the slot \
-         below is new. Create it with `walpost init` while the connector is running. Wait until the connector has \
-         passed that point, stop it, and start walpost. Both publish the rows committed in between, so none is lost. \
-         Then drop the old slot with pg_drop_replication_slot.",
+         below is new. Create it with `walpost init --older-rows leave` while the connector is running. Wait until the \
+         connector has passed that point, stop it, and start walpost. Both publish the rows committed in between, so \
+         none is lost. Then drop the old slot with pg_drop_replication_slot.",
         quoted(&slot)
     ));
     draft.interpolated("slot", &new_slot);

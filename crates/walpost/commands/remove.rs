@@ -14,6 +14,7 @@ use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::history::Start;
 use walpost_postgres::own_records::history::facts::Facts;
+use walpost_postgres::own_records::pause::Pauses;
 use walpost_postgres::retention::other_relays::has_live_pollers;
 use walpost_postgres::set_up::removal::{Installed, Uninstallation};
 use walpost_postgres::set_up::script;
@@ -28,7 +29,6 @@ use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::monitoring::delivery::{Unsettled, Watch};
 use crate::operations::monitoring::slot_copy;
-use crate::operations::pausing;
 use crate::operations::reconfiguring::{added_outboxes, publisher};
 use crate::operations::rows::discarded;
 use crate::operations::setting_up::polled::Polled;
@@ -104,7 +104,8 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     if !settings.is_polling() && settings.dead_letter().is_used() {
         drop_dead_letters(settings, &removal).await?;
     }
-    pausing::end_all(sql, settings).await?;
+    // A new relay with this slot or table must not start paused.
+    Pauses::delete(sql, &removal.source).await?;
     sql.execute_batch(&deletes).await?;
     entry.finish(0).await;
     if settings.is_polling() {

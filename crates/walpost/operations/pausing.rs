@@ -36,17 +36,6 @@ pub(crate) async fn follow(sql: &sql::Session, settings: &Settings, known: &Paus
     Ok(pauses)
 }
 
-/// Ends the pauses of a relay that is being removed, so that a new relay with its slot or table does not start paused.
-pub(crate) async fn end_all(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    loop {
-        let stored = Pauses::load(sql, &source(settings)).await?;
-        let mut ended = Pauses { revision: stored.revision, ..Pauses::default() };
-        if stored.is_empty() || ended.store(sql, &source(settings)).await? {
-            return Ok(());
-        }
-    }
-}
-
 /// Returns the error of a command that would have to wait for the end of a pause, or to ignore it.
 pub(crate) fn refusal(topic: Option<&str>, pause: &Pause) -> CommandError {
     CommandError::new(Exit::Paused, problem(topic, pause))

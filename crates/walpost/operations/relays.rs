@@ -73,9 +73,14 @@ async fn all(sql: &sql::Session) -> Result<Vec<Relay>, PostgresError> {
             ("table", _, Ok(table)) => !pause::pollers(sql, &table).await?.is_empty(),
             _ => continue,
         };
-        let state = match (is_running, Pauses::load(sql, &source).await?.relay) {
-            (true, None) => "running",
-            (true, Some(_)) => "paused",
+        let is_paused = match Pauses::load(sql, &source).await {
+            // Such a relay publishes nothing, and its own commands say why. The others must keep working.
+            Err(PostgresError::DamagedRecord(_)) => true,
+            pauses => pauses?.relay.is_some(),
+        };
+        let state = match (is_running, is_paused) {
+            (true, false) => "running",
+            (true, true) => "paused",
             (false, _) => "stopped",
         };
         let name = match &description {

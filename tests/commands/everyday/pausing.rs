@@ -168,6 +168,11 @@ fn damaged_pause_does_not_count_as_none() {
         set_topics("{}");
         call(&shop, "resume").assert_success();
         eventually("the event", || values(&shop, ORDERS) == ["1"]);
+
+        // The damaged note could as well be a new pause.
+        set_topics("7");
+        let reports_it = |instance: &Relay| instance.log().contains("pause_1");
+        eventually("an instance to report it", || shop.instances.iter().any(reports_it));
     }
 }
 

@@ -25,6 +25,11 @@ const MIN_IN_SYNC: &str = "min.insync.replicas";
 /// Stands for a number that the brokers choose.
 const BROKERS_DEFAULT: i32 = -1;
 
+/// The answers of a cluster that has too few brokers, or that chooses the replication factor itself. Confluent's replica
+/// placement answers `INVALID_REQUEST`.
+const FACTOR_REFUSALS: [Code; 4] =
+    [Code::InvalidReplicationFactor, Code::PolicyViolation, Code::InvalidConfig, Code::InvalidRequest];
+
 type Admin = AdminClient<DefaultClientContext>;
 
 /// A topic to create. A number of -1 stands for the broker's default.
@@ -52,11 +57,7 @@ impl NewTopic<'_> {
         for replication_factor in self.safer_factors(broker_default("default.replication.factor")) {
             let safer = Self { replication_factor, config: self.config.clone(), ..*self };
             match safer.create_with(&admin, broker_default) {
-                // The cluster has too few brokers, or is a service that chooses the factor itself.
-                Err(Refusal {
-                    code: Code::InvalidReplicationFactor | Code::PolicyViolation | Code::InvalidConfig,
-                    ..
-                }) => {}
+                Err(refusal) if FACTOR_REFUSALS.contains(&refusal.code) => {}
                 outcome => return outcome,
             }
         }

@@ -26,7 +26,8 @@ const NOTE: &str = "pause_1";
 pub struct Pauses {
     /// It grows with each `pause` and `resume`.
     pub revision: u64,
-    /// The pause of the whole relay.
+    /// The pause of the whole relay. The member is required, so that a note without it is damaged, and not empty.
+    #[serde(deserialize_with = "Option::deserialize")]
     pub relay: Option<Pause>,
     /// The pauses of single topics.
     pub topics: BTreeMap<String, Pause>,
@@ -83,6 +84,15 @@ impl Pauses {
             quote_literal(&serde_json::json!({ NOTE: self }).to_string()),
         );
         Ok(!session.text_rows(&statement).await?.is_empty())
+    }
+
+    /// Deletes the pauses of a source, even if they are damaged. No instance may be running.
+    pub async fn delete(session: &Session, source: &str) -> Result<(), Error> {
+        if RelayTable::Destination.is_usable(session).await? {
+            let update = "UPDATE walpost.destination SET place = (place::jsonb - $2::text)::text WHERE source = $1";
+            session.query(update, &[&notes_of(source), &NOTE]).await?;
+        }
+        Ok(())
     }
 
     /// Records that an instance has applied this revision. `is_alone` says that no other can be publishing.

@@ -76,6 +76,15 @@ pub(super) async fn begin(sql: &sql::Session, settings: &Settings) -> Result<(),
     backfill::store_requests(sql, settings, &Requests::new()).await.map(drop)
 }
 
+/// Records that the slot's previous reader has dealt with the older rows. The statistics show that it has read the slot
+/// only until the next crash.
+pub(crate) async fn leave_to_previous_reader(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    let expanded = settings.with_matching(&patterns::matching_tables(sql, settings).await?);
+    let answers: Answers =
+        expanded.outboxes().iter().map(|outbox| (outbox.table.to_string(), Answer::Decided)).collect();
+    store_note(sql, &source(settings), ANSWERS, Some(&answers)).await.map(drop)
+}
+
 /// Ends the question, because the relay has taken the slot.
 pub(crate) async fn end(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
     if note::<Answers>(sql, &source(settings), ANSWERS).await?.is_some() {

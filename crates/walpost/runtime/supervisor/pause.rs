@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::chain;
+use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::pause::Pauses;
 
@@ -42,9 +43,12 @@ impl PauseWatch<'_> {
                 tracing::debug!(reason = chain(&error), "cannot confirm the pause; retrying");
             }
             sleep(CHECK_INTERVAL).await;
-            // The session's watcher reports a lost connection.
-            if let Ok(stored) = pausing::follow(self.sql, self.settings, &current).await {
-                current = stored;
+            match pausing::follow(self.sql, self.settings, &current).await {
+                Ok(stored) => current = stored,
+                // The next connection reports it.
+                Err(PostgresError::DamagedRecord(_)) => break,
+                // The session's watcher reports a lost connection.
+                Err(_) => {}
             }
         }
         self.status.lock().is_changing_pause = true;
