@@ -22,7 +22,7 @@ mod wal;
 use std::pin::Pin;
 use std::time::Duration;
 
-pub(crate) use context::{Context, Position};
+pub(crate) use context::{Context, Position, SAMPLED_PAGES};
 use futures_util::future::join_all;
 use list::{LIST, Milestone, Rule, Sign};
 use walpost_core::codes::{self, Code};

@@ -107,6 +107,11 @@ fn new_status_among_known_ones_fails_check_and_status_until_it_is_ignored() {
     rig.sql("INSERT INTO outbox (payload, status) VALUES (1, 'sent'), (2, 'QUEUED'), (3, 'sent'), (4, 'cancelled')");
     let finding = r#"[poll_status_unlisted] … 2 of the newest 4 rows … "QUEUED""#;
     rig.call(&["init"]).assert_said(0, &[finding]);
+    // The first start waits for a decision, and a later one does not.
+    rig.call(&["run"]).assert_said(4, &[finding]);
+    rig.sql("UPDATE outbox SET status = 'sent' WHERE payload = '2'");
+    rig.call(&["run", "--drain"]).assert_success();
+    rig.sql("UPDATE outbox SET status = 'QUEUED' WHERE payload = '2'");
     let relay = rig.start_polling();
     rig.call(&["check"]).assert_said(5, &[finding]);
     rig.status_of(&relay, &[]).assert_said(10, &[finding]);

@@ -45,7 +45,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most pages of a table that a search for values reads, and the most in the relay and in `wait`.
 const COMMAND_PAGES: u32 = 20_000;
-const SAMPLED_PAGES: u32 = 1000;
+pub(crate) const SAMPLED_PAGES: u32 = 1000;
 
 /// One run of checks.
 #[derive(Debug)]

@@ -28,11 +28,14 @@ use walpost_core::problem::logged;
 use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::client::sql::Session;
 use walpost_postgres::poll::PolledTable;
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::sink::SelectedSink;
+use crate::checks::SAMPLED_PAGES;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::checking::trial::statuses;
 use crate::operations::error::SetupError;
 use crate::operations::reconfiguring::{confirmation, switch};
 use crate::operations::rows::sequences;
@@ -94,6 +97,19 @@ pub(crate) async fn run(
     outcome
 }
 
+/// Fails while a table that no relay has polled needs a decision. Later starts only report these, so that a running
+/// deployment keeps publishing.
+async fn refuse_first_start(sql: &Session, polled: Polled<'_>, table: &PolledTable) -> Result<(), SetupError> {
+    let mut findings = Vec::from_iter(polled.triggers(sql, table).await?.undecided());
+    // A previous poller may have left such a row for a retry, and the later rows of its key would overtake it.
+    let statuses = statuses::findings(sql, polled, table.shape(), SAMPLED_PAGES).await?;
+    findings.extend(statuses.into_iter().filter(|finding| finding.code == codes::POLL_STATUS_UNLISTED));
+    match findings.iter().find(|finding| finding.is_error()) {
+        Some(error) => Err(CommandError::refusal(error).into()),
+        None => Ok(()),
+    }
+}
+
 /// Opens the table and joins its instances. Retries while the database is unreachable.
 async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTable, Membership), CommandError> {
     let retry = polled.settings.retry();
@@ -110,10 +126,8 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             if let Some(refusal) = confirmation::refusal(&sql, polled.settings).await? {
                 return Err(CommandError::refusal(&refusal).into());
             }
-            if !table.was_polled(&sql).await?
-                && let Some(undecided) = polled.triggers(&sql, &table).await?.undecided()
-            {
-                return Err(CommandError::refusal(&undecided).into());
+            if !table.was_polled(&sql).await? {
+                refuse_first_start(&sql, polled, &table).await?;
             }
             // Before this instance joins, because a running poller shows that the switch has been made.
             switch::apply_discards(&sql, polled, &table).await?;
