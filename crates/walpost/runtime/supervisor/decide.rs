@@ -272,6 +272,8 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
         {
             Decision::Retry(error.problem())
         }
+        // Every instance reads the same record, so all would exit, and none would see its repair.
+        AttemptEnd::Postgres(PostgresError::DamagedRecord(problem)) => Decision::Retry(*problem),
         AttemptEnd::Postgres(error) => decide_by_class(error.class(), error.problem(), Exit::SourceRefused),
         AttemptEnd::Checkpoint(error) => checkpoint_failed(&error),
         AttemptEnd::CheckpointUnavailable(error) => Decision::Retry(error.problem()),
