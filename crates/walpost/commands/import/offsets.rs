@@ -41,6 +41,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::recovering::continuity;
+use crate::operations::setting_up::older_rows;
 use crate::operations::setting_up::setup::{create_prepared, inspect_for_another_checkpoint};
 use crate::output::{self, ProblemLines};
 
@@ -104,7 +105,7 @@ const OPEN_TRANSACTION_TIMEOUT: std::time::Duration = std::time::Duration::from_
 pub(super) async fn import_slot_position(settings: &Settings) -> Result<(), CommandError> {
     let (server, slot) = server_and_idle_slot(settings).await?;
     prepare(settings).await?;
-    continuity::take_over(settings).await?;
+    take_over(settings).await?;
     let mut store = factory::store(settings);
     let adopted = store.adopt_slot(&server, &slot, &factory::wanted(settings)).await?;
     let place = store.place();
@@ -168,7 +169,7 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
         epoch: Epoch(0),
         ..base
     };
-    continuity::take_over(settings).await?;
+    take_over(settings).await?;
     let mut store = factory::store(settings);
     store.replace(&checkpoint).await?;
     let (place, Checkpoint { relay, position, .. }) = (store.place(), &checkpoint);
@@ -184,6 +185,13 @@ async fn prepare(settings: &Settings) -> Result<(), CommandError> {
         output::error_problem(&ProblemLines::new("warning", warning));
     }
     Ok(create_prepared(settings, preparation).await?)
+}
+
+/// Prepares the relay's records for a slot that the connector has read.
+async fn take_over(settings: &Settings) -> Result<(), CommandError> {
+    continuity::take_over(settings).await?;
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    Ok(older_rows::leave_to_previous_reader(&sql, settings).await?)
 }
 
 /// Reads the state of the server and the slot. Fails if the slot is missing or in use.

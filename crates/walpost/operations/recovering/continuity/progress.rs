@@ -15,7 +15,6 @@ use crate::operations::recovering::backfill;
 use crate::operations::rows::changes;
 use crate::operations::rows::origin::is_own;
 use crate::operations::rows::sequences;
-use crate::operations::setting_up::older_rows;
 
 /// Makes the stored progress this server's, and discards what another one recorded. Call it before the checkpoint is
 /// replaced.
@@ -46,7 +45,6 @@ pub(crate) async fn take_over(settings: &Settings) -> Result<(), PostgresError> 
     // A checkpoint that cannot be read may be replaced too.
     let stored = factory::readable_checkpoint(settings).await;
     claim(&sql, settings, &server, stored.as_ref()).await?;
-    older_rows::leave_to_previous_reader(&sql, settings).await?;
     apply(&sql, settings, Occasion::Inspection { is_watched: false }).await?;
     apply(&sql, settings, Occasion::Skip).await.map(drop)
 }
