@@ -87,7 +87,7 @@ impl Default for Fill {
     }
 }
 
-/// How a diagnosis treats a damaged checkpoint.
+/// How a diagnosis treats a damaged checkpoint, or a missing topic for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnDamage {
     Fail,
@@ -151,7 +151,10 @@ impl Diagnosis {
         let can_store_checkpoint = !wanted.requires(RelayTable::Checkpoint) || facts.has(RelayTable::Checkpoint);
         let peeked = if can_store_checkpoint { store.peek().await } else { Ok((None, None)) };
         let is_damaged = peeked.as_ref().is_err_and(|error| error.problem().code == codes::CHECKPOINT_DAMAGED);
-        let (stored, stale_warning) = if is_damaged && on_damage == OnDamage::Ignore { (None, None) } else { peeked? };
+        // The new checkpoint creates its topic.
+        let lacks_topic = peeked.as_ref().is_err_and(|error| error.is_missing_topic());
+        let is_replaced = (is_damaged || lacks_topic) && on_damage == OnDamage::Ignore;
+        let (stored, stale_warning) = if is_replaced { (None, None) } else { peeked? };
         let server = inspect::server_state(&sql, connection).await?;
         let state = unfinished::start_state(&sql, settings, &server, slot.as_ref(), stored.as_ref()).await?;
         let slot_alone = startup::compare(&server, slot.as_ref(), None, &factory::wanted(settings));
