@@ -6,7 +6,6 @@
 //! reads the store at the end. This module also checks that no command fails while the system is healthy, and that a
 //! successful command reports what it marked.
 
-use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -97,7 +96,6 @@ const ACTIONS: [Action; 9] = [
 
 /// The fields of a DLQ entry that the operator decides on.
 #[derive(Clone, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct Entry {
     id: String,
     outbox: String,
@@ -105,7 +103,6 @@ struct Entry {
     key: Option<String>,
     reason: String,
     is_marked: bool,
-    is_parked: bool,
     /// Whether the entry is parked and nobody has marked or unmarked it, so that the relay replays it automatically.
     may_auto_replay: bool,
     /// Whether the entry would still fail after the topic's size limit is raised.
@@ -205,17 +202,24 @@ impl Drop for Operator {
 
 /// Returns whether the relay has nothing left to process: no key's first entry is marked or due for automatic replay.
 fn is_idle(open: &[Entry]) -> bool {
-    let mut queues = HashSet::new();
-    let mut keys = HashSet::new();
-    open.iter().all(|entry| {
-        let is_first = entry.key.as_ref().is_none_or(|key| {
-            let is_first_of_key = keys.insert((&entry.outbox, key));
-            let is_first_of_route = queues.insert((&entry.outbox, &entry.route, key));
-            // A parked entry shows its own route, but can wait behind an entry of its key that has no legal topic.
-            if entry.is_parked { is_first_of_key } else { is_first_of_route }
-        });
+    open.iter().enumerate().all(|(position, entry)| {
+        let is_first = !open[..position].iter().any(|earlier| entry.waits_behind(earlier));
         !(is_first && (entry.is_marked || entry.may_auto_replay && entry.key.is_some()))
     })
+}
+
+impl Entry {
+    /// A key has a queue for each route. But a route that makes no legal topic may get any topic once it is corrected,
+    /// so it shares its queue with the key's other routes.
+    fn waits_behind(&self, earlier: &Self) -> bool {
+        let has_same_key = self.key.is_some() && self.key == earlier.key && self.outbox == earlier.outbox;
+        has_same_key && (self.route == earlier.route || !earlier.has_legal_route() || !self.has_legal_route())
+    }
+
+    fn has_legal_route(&self) -> bool {
+        let is_legal = |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
+        self.route.as_ref().is_some_and(|route| route.chars().all(is_legal))
+    }
 }
 
 impl Shared {
@@ -366,19 +370,8 @@ fn parse_entry(line: &str) -> Option<Entry> {
     let is_unfixable = !reason.to_lowercase().contains(TOO_LARGE) || json.get("attempts")?.as_i64()? > 3;
     let (id, outbox) = (json.get("id")?.as_i64()?.to_string(), text("outbox")?);
     let is_marked = matches!(text("state")?.as_str(), "replay" | "drop");
-    let is_parked = text("cause").as_deref() == Some("parked");
-    let may_auto_replay = !is_marked && is_parked && text("marked_by").is_none();
-    Some(Entry {
-        id,
-        outbox,
-        route: text("route"),
-        key: text("key"),
-        reason,
-        is_marked,
-        is_parked,
-        may_auto_replay,
-        is_unfixable,
-    })
+    let may_auto_replay = !is_marked && text("cause").as_deref() == Some("parked") && text("marked_by").is_none();
+    Some(Entry { id, outbox, route: text("route"), key: text("key"), reason, is_marked, may_auto_replay, is_unfixable })
 }
 
 #[cfg(test)]
