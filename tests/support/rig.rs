@@ -443,6 +443,17 @@ impl Rig {
         ended
     }
 
+    /// Catches up until the relay's horizon has passed everything so far, so that a fill takes no earlier change for part
+    /// of its gap. One run may not be enough, because an open transaction of any other test holds the horizon back.
+    #[track_caller]
+    pub(crate) fn advance_horizon(&self) {
+        let has_passed = format!("SELECT min(settled_xid) > {} FROM walpost.horizon", self.value("SELECT txid_current()"));
+        eventually("the horizon to pass the latest transaction", || {
+            self.catch_up();
+            self.value(&has_passed) == "t"
+        });
+    }
+
     /// Returns a consumer of all this test's topics.
     pub(crate) fn consumer(&self) -> Consumer {
         Consumer::of_prefix(self.kafka.bootstrap(), &self.topic("")).unwrap()

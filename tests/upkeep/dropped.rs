@@ -30,7 +30,7 @@ fn survives_a_rename_and_the_expiry_of_its_dead_letter() {
     rig.sql("ALTER TABLE events RENAME TO renamed");
     let config = Config::new(&rig.database.url(), rig.database.name()).kafka(shared_kafka().bootstrap());
     rig.configure(|_| config.outbox("public.renamed", &[("route.topic.replacement", &topic)]));
-    rig.catch_up();
+    rig.advance_horizon();
     assert_eq!(counts(&call(&rig, "reconcile --since 1h --json")), "dead_lettered=1 matching=1");
     call(&rig, "replay --since 1h --include-unproven").assert_said(0, &["skipping 1 row: dropped"]);
     rig.drop_slot();
