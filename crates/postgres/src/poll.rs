@@ -185,7 +185,7 @@ impl Options {
         }
         options.sent_flag = Some(std::mem::replace(&mut options.columns.status, OWN_STATUS.to_owned()));
         options.statuses = Self::default().statuses;
-        // Up to version 0.6.0, the column was added with the default `pending`, which its rows and indexes still have.
+        // An existing column can have the default `pending`, which its rows and indexes then have too.
         let has_neutral_default = |column: &ColumnDescription| {
             column.default.as_ref().is_some_and(|default| default.starts_with(&format!("'{NOT_FAILED}'")))
         };

@@ -107,7 +107,7 @@ pub(crate) async fn settings(url: &str, name: Option<&str>) -> Result<Settings, 
     let chosen = Vec::from_iter(relays.iter().filter(|relay| name.is_none_or(|name| relay.is_called(name))));
     let [relay] = chosen[..] else { return Err(CommandError::usage(not_chosen(&relays, name, chosen.len())).into()) };
     let Some(description) = &relay.description else {
-        let cause = "it has not started with a version after 0.7.0 yet";
+        let cause = "it has not stored its description yet, which it does when it starts";
         return Err(file_needed(&format!("the relay {:?}", relay.name), cause).into());
     };
     let invalid =

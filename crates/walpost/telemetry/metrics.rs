@@ -189,7 +189,12 @@ impl<'a> Facts<'a> {
 
     /// Returns the findings without the reasons and the warnings, which `/readyz` lists apart.
     pub(crate) fn findings(&self) -> FindingList {
-        self.snapshot.findings.all()
+        let mut list = self.snapshot.findings.all();
+        let events = self.events();
+        if self.snapshot.poll.is_some() && events.parked() > 0 {
+            list.add(Origin::Check { is_rechecked: true }, [events.blocked_keys("".into())]);
+        }
+        list
     }
 
     /// Returns every lasting condition: the findings, the warnings, and the reasons that are not a passing state.

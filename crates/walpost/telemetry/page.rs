@@ -16,8 +16,6 @@ use hyper::header::HeaderValue;
 use sha2::{Digest as _, Sha256};
 use walpost_core::codes;
 use walpost_core::problem::hint::Hint;
-use walpost_core::problem::list::Origin;
-use walpost_core::problem::subject::Subject;
 use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::Usage;
 
@@ -116,11 +114,8 @@ pub(super) fn report(inputs: &Inputs<'_>) -> Report {
 }
 
 fn in_words(inputs: &Inputs<'_>) -> words::Report {
-    let (mut list, state) = problems::collect(inputs.facts);
+    let (list, state) = problems::collect(inputs.facts);
     let events = events(inputs);
-    if let Some(route) = inputs.route.filter(|_| inputs.is_polling && events.parked() > 0) {
-        list.add(Origin::Condition, [events.blocked_keys(Subject::other(format!("outbox {}", route.source())))]);
-    }
     let mut findings = list.to_vec();
     if !inputs.has_details {
         findings = findings.iter().map(problems::without_details).collect();

@@ -109,7 +109,7 @@ impl Planner<'_> {
             return false;
         }
         if records.entries_of(outbox).is_empty() {
-            // Version 0.3.0 stored no entries, and a migration that records an outbox has judged its rows.
+            // The relay may have stored no entries at all, and a migration that records an outbox has judged its rows.
             return records.entries.is_none() || records.outbox(&outbox.table).is_some();
         }
         // It has had no table for its periods, or a command has ended them.

@@ -19,7 +19,7 @@ pub struct CatalogFacts {
     pub backlog: Option<Backlog>,
     /// The tables that have a range, but belong to no configured outbox. A dropped one has no name.
     pub other_leaves: BTreeMap<u32, Option<String>>,
-    /// The outboxes that an instance of version 0.2.0 or older lacks, and that may have had a row.
+    /// The outboxes that another program has read the slot without, and that may have had a row.
     pub written_unlisted: BTreeSet<TableName>,
     /// Whether the relay has a checkpoint beside its slot. Without one, a recreated slot goes unnoticed.
     pub has_checkpoint_store: bool,

@@ -157,7 +157,7 @@ impl Gap {
 pub struct StoredGap {
     /// See [`Gap::since`].
     pub since: Timestamp,
-    /// `None` if a migration or an old release has recorded the gap.
+    /// `None` if the gap was recorded without it, as by a migration.
     pub details: Option<GapDetails>,
 }
 

@@ -79,7 +79,7 @@ impl<'a> Planner<'a> {
         self.plan.writes.push(write);
     }
 
-    /// Adds what a migration and version 0.2.0 do not record themselves.
+    /// Adds what a migration and another reader of the slot do not record themselves.
     fn complete_record(&mut self, record: &OutboxRecord) {
         let table = &record.columns.table;
         let outbox = self.configured(table);
@@ -129,7 +129,7 @@ impl<'a> Planner<'a> {
         if gap.details.relation.is_some() {
             return gap.details.relation == outbox.relation;
         }
-        // Version 0.4.0 stores no OID with a gap.
+        // A gap without details has no OID.
         let entries = self.records.entries.as_ref().and_then(|stored| stored.get(&name.to_string()));
         entries.is_some_and(|entries| outbox.is_table_of(entries))
     }

@@ -106,11 +106,11 @@ pub struct OutboxRecord {
     pub columns: UnlistedTable,
     /// Its open gap.
     pub gap: Option<StoredGap>,
-    /// The time of the record, if the last instance is of version 0.2.0 or older and has streamed since.
+    /// The time of the record, if another program has read the slot since, before the relay's first start.
     pub ignored_since: Option<Timestamp>,
     /// Whether the file of the last instance lacks the table.
     pub is_unlisted: bool,
-    /// Whether a running instance skips the table's rows.
+    /// Whether another program is reading the slot, and skips the table's rows.
     pub is_being_skipped: bool,
     /// Whether the table joined a publication with this record, and has stayed in it.
     pub was_added: bool,

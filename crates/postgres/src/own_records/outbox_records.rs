@@ -1,8 +1,9 @@
 //! Records the tables that setup has added for a relay, so that an instance whose file lacks one cannot skip its rows
 //! unnoticed.
 //!
-//! Each record is the member `outbox SCHEMA.TABLE` of `observed` in `walpost.publisher`, which earlier releases leave
-//! alone. Until the relay's first start, that row has the format version 0, so that nobody takes it for an instance.
+//! Each record is the member `outbox SCHEMA.TABLE` of `observed` in `walpost.publisher`. Until the relay's first
+//! start, that row has the format version 0, so that nobody takes it for an instance. Whatever reads the slot until then
+//! is another program, such as a connector, which does not defer the rows of a table that it does not know.
 
 use std::time::Duration;
 
@@ -28,10 +29,6 @@ const FORMAT_VERSION: i32 = 1;
 
 /// The format version of a gap's details. A gap with other details, or with none, is an error.
 const GAP_VERSION: i32 = 1;
-
-/// The member of an instance's profile that says whether it keeps the rows of unlisted tables, in the DLQ or the slot.
-/// It is false for an earlier release that skips them and records the gap, and version 0.2.0 has none.
-pub const DEFERS: &str = "defers";
 
 const COMMIT_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -70,17 +67,15 @@ impl OutboxRecords<'_> {
         if !RelayTable::Publisher.is_usable(self.session).await? {
             return Ok(Vec::new());
         }
-        // A release that stores no profile is assumed to lack the tables that were added to its publication.
-        // Version 0.4.0 rewrote `skipped_since` for a further gap, and left the details of the first one. It spelled
-        // the time differently, so the details count only if their text of it is the same.
+        // Another program is assumed to lack the tables that were added to its publication. A stored gap can have the
+        // details of an earlier one, so they count only if they repeat its time.
         let query = format!(
             "SELECT outbox.*, is_unlisted, EXISTS (SELECT FROM pg_publication_rel WHERE oid = membership) AS was_added,
-                    CASE WHEN NOT profile ? '{DEFERS}' AND confirmed_flush_lsn > lsn THEN recorded_at END
-                        AS ignored_since,
+                    CASE WHEN format_version = 0 AND confirmed_flush_lsn > lsn THEN recorded_at END AS ignored_since,
                     (empty_at = recorded_at) IS TRUE AS was_empty,
                     CASE WHEN marker.since = member.value ->> 'skipped_since' AND marker.stored_at >= recorded_at
                          THEN marker.details END AS details,
-                    (is_unlisted AND active AND (profile -> '{DEFERS}')::bool IS NOT TRUE) IS TRUE AS is_being_skipped
+                    (is_unlisted AND active AND format_version = 0) IS TRUE AS is_being_skipped
              FROM walpost.publisher
              LEFT JOIN pg_replication_slots ON slot_name = $1::text
              CROSS JOIN LATERAL (SELECT substr(key, 8) AS name, value FROM jsonb_each(observed)
@@ -146,7 +141,7 @@ impl OutboxRecords<'_> {
         self.session.query(update, &[&self.slot.as_str(), &member_name(table)]).await.map(drop)
     }
 
-    /// Returns the statement that adds an outbox's record if it has none, as after an upgrade from version 0.2.0.
+    /// Returns the statement that adds an outbox's record if it has none.
     pub(crate) fn add_sql(self, outbox: &Outbox) -> String {
         format!(
             "UPDATE walpost.publisher

@@ -117,7 +117,7 @@ pub async fn relay_of(session: &Session, source: &str) -> Result<Option<String>,
 /// format. Each instance has its own, because one that stops clears it only after its successor has set another.
 const RUNNING: &str = "running_1 ";
 
-/// The value of such a marker. Version 0.6.0 stores `true`, and reads no value.
+/// The value of such a marker. A stored one can also be `true`, which says nothing about the server.
 const SERVER_START: &str = "to_jsonb(extract(epoch FROM pg_postmaster_start_time())::int8)";
 
 /// An instance that has left its marker.

@@ -9,7 +9,7 @@ use crate::operations::monitoring::endpoint::{Readiness, Reported};
 use crate::telemetry::findings::List;
 
 /// This command looks for these itself, and they can end at any moment.
-const RECHECKED: [Code; 12] = [
+const RECHECKED: [Code; 13] = [
     codes::SLOT_NEAR_LIMIT,
     codes::SLOT_UNRESERVED,
     codes::TRANSACTION_RETAINS_WAL,
@@ -18,6 +18,7 @@ const RECHECKED: [Code; 12] = [
     codes::WAITING_FOR_LOCK,
     codes::ROWS_DEFERRED,
     codes::POLL_ROWS_RETRYING,
+    codes::POLL_KEYS_BLOCKED,
     codes::OUTBOX_ROWS_SKIPPED,
     codes::OUTBOX_ROWS_MAYBE_SKIPPED,
     codes::OUTBOX_TABLE_MISSING,

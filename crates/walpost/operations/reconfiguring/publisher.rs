@@ -27,7 +27,8 @@ pub(crate) fn polled_source(table: &TableName) -> String {
 pub(super) fn current(settings: &Settings) -> Publisher {
     let mut profile = serde_json::json!(Profile::of(settings));
     if !settings.is_polling() {
-        profile[outbox_records::DEFERS] = true.into();
+        // Version 1 of the stored profile says that the instance defers the rows of the tables that its file lacks.
+        profile["defers"] = true.into();
     }
     Publisher {
         relay: settings.name().to_owned(),

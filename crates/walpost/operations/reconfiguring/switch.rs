@@ -63,7 +63,7 @@ pub(crate) async fn other_profiles(sql: &sql::Session, settings: &Settings) -> R
     publisher::other_profiles(sql, &source(settings)).await
 }
 
-/// Returns whether the instance that reads the slot keeps its record up to date. An earlier release has none.
+/// Returns whether the instance that reads the slot keeps its record up to date. Another program has none.
 pub(crate) async fn is_recorded(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
     Ok(current(settings).running(sql).await?.is_some())
 }

@@ -107,8 +107,7 @@ impl Changes {
     }
 }
 
-/// Counts the recorded deletes that have left a table's counter, because a partition was dropped by another program or by
-/// version 0.4.0.
+/// Counts the recorded deletes that have left a table's counter, because a partition was dropped without a record.
 pub(crate) async fn vanished_deletes(sql: &sql::Session, name: &TableName) -> Result<i64, PostgresError> {
     if surplus_of_history(sql, name).await? == 0 {
         return Ok(0);

@@ -277,7 +277,7 @@ async fn has_started(sql: &sql::Session, settings: &Settings) -> Result<bool, Po
     Ok(previous(sql, settings).await?.is_some_and(|previous| previous.source == source(settings)))
 }
 
-/// Returns `false` if the checkpoint shows an event, as it does after an earlier release has streamed.
+/// Returns `false` if the checkpoint shows an event.
 async fn is_unused(settings: &Settings) -> bool {
     factory::readable_checkpoint(settings).await.is_none_or(|checkpoint| checkpoint.commit_time.is_none())
 }

@@ -339,7 +339,7 @@ impl Preparation {
         if let Some(pid) = self.facts.slot.as_ref().and_then(|slot| slot.active_pid).filter(|_| !new.is_empty()) {
             let what = format!(
                 "the relay that reads the slot \"{}\" (pid {pid}) skips the rows of {} unless its file lists them, \
-                 because it is an earlier release or the outboxes are not recorded",
+                 because it is another program or the outboxes are not recorded",
                 settings.slot(),
                 new.join(", ")
             );

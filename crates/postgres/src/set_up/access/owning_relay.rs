@@ -108,8 +108,7 @@ pub async fn functions_of_relay(
     Ok(findings)
 }
 
-/// Warns if the role has SELECT on an outbox, but cannot use it. The short migration of version 0.6.0 granted no USAGE
-/// on the schema `public`.
+/// Warns if the role has SELECT on an outbox, but lacks USAGE on its schema.
 pub async fn closed_schema(session: &Session, outboxes: &[TableName]) -> Result<Option<Finding>, Error> {
     let (schemas, names) = name_arrays(outboxes);
     let Some(row) = session.query(CLOSED_SCHEMA, &[&schemas, &names]).await?.pop() else { return Ok(None) };

@@ -60,7 +60,7 @@ impl Continuity<'_> {
         Ok(catalog)
     }
 
-    /// Returns the recorded outboxes that the last instance ignored, and that may have had a row.
+    /// Returns the recorded outboxes that another program ignored, and that may have had a row.
     async fn written_unlisted(self, records: &Records) -> Result<BTreeSet<TableName>, PostgresError> {
         let mut written = BTreeSet::new();
         for record in &records.outboxes {

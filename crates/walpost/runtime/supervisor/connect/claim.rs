@@ -69,8 +69,8 @@ impl Supervisor {
         let lacks_record = |outbox: &Outbox| {
             outbox.input() != Input::Messages && records.iter().all(|record| record.columns.table != outbox.table)
         };
-        let follows_old_version = records.iter().any(|record| record.ignored_since.is_some());
-        if follows_old_version || self.settings.all_outboxes().iter().any(lacks_record) {
+        let follows_other_program = records.iter().any(|record| record.ignored_since.is_some());
+        if follows_other_program || self.settings.all_outboxes().iter().any(lacks_record) {
             report_adoptions(&continuity::apply(sql, &self.settings, Occasion::Takeover).await?);
         }
         confirmation::adopt(sql, &self.configured, self.walsender.pid).await?.map_err(AttemptEnd::Unpublished)?;
