@@ -275,7 +275,7 @@ fn a_later_migration_fails_no_commit() {
 }
 
 #[test]
-fn the_trigger_is_omitted_with_a_warning_where_its_update_is_unsafe() {
+fn the_trigger_is_omitted_and_the_first_start_refused_where_its_update_is_unsafe() {
     const AUDIT: &str = "CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'";
     let trigger = |event| format!("; {AUDIT}; CREATE TRIGGER audit AFTER {event} ON outbox EXECUTE FUNCTION audit()");
     for (definition, reason) in [
@@ -295,7 +295,8 @@ fn the_trigger_is_omitted_with_a_warning_where_its_update_is_unsafe() {
         init.assert_success();
         assert_eq!(order_triggers(&rig), if reason.is_some() { "0" } else { "1" }, "{init:?}");
         if let Some(reason) = reason {
-            call(&rig, "check").assert_said(0, &[&format!("{OMITTED} … {reason}")]);
+            call(&rig, "check").assert_said(5, &[&format!("{OMITTED} … {reason}")]);
+            call(&rig, "run --drain").assert_said(4, &[&format!("{OMITTED} … {reason}")]);
             rig.set("poll", "order_at_commit", "false");
         }
         assert!(!call(&rig, "check").output.says(OMITTED));
@@ -303,9 +304,45 @@ fn the_trigger_is_omitted_with_a_warning_where_its_update_is_unsafe() {
 }
 
 #[test]
+fn a_table_with_a_serial_id_and_a_trigger_for_updated_at_keeps_the_commit_order() {
+    let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "commit_order_usual", &[]);
+    rig.sql(&format!(
+        "CREATE TABLE outbox (id bigserial PRIMARY KEY, {EVENT_COLUMNS}, updated_at timestamptz);
+         REVOKE CREATE ON SCHEMA public FROM PUBLIC;
+         CREATE FUNCTION moment() RETURNS timestamptz LANGUAGE sql AS 'SELECT now()';
+         CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.updated_at := moment(); RETURN NEW; END';
+         CREATE TRIGGER touch BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION touch()"
+    ));
+    rig.init();
+    overtake(&rig.database.url(), &event(2), &event(1), "COMMIT");
+    assert_eq!(payloads_by(&rig, "id"), "2 1");
+    call(&rig, "run --drain").assert_success();
+    assert_eq!(rig.numbers(), [1, 2]);
+}
+
+#[test]
+fn only_a_table_that_was_polled_before_is_published_without_its_triggers() {
+    const LOAD_SCHEMA: &str = "DROP TRIGGER walpost_order ON outbox; DROP TRIGGER walpost_deleted ON outbox";
+    let rig = Polling::ready("commit_order_schema_load");
+    rig.sql(LOAD_SCHEMA);
+    call(&rig, "run --drain").assert_said(4, &[OMITTED, "walpost init"]);
+    rig.init();
+    call(&rig, "run --drain").assert_success();
+    rig.sql(LOAD_SCHEMA);
+    rig.write(1, 1, 1);
+    call(&rig, "check").assert_said(0, &[OMITTED]);
+    call(&rig, "run --drain").assert_success();
+    assert_eq!(rig.numbers(), [1]);
+}
+
+#[test]
 fn an_id_of_the_application_is_never_changed() {
     let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "commit_order_foreign", &[]);
     rig.sql(&format!("CREATE TABLE outbox (id bigserial PRIMARY KEY, {EVENT_COLUMNS})"));
+    rig.set("poll", "order_at_commit", "false");
+    rig.init();
+    call(&rig, "run --drain").assert_success();
+    rig.set("poll", "order_at_commit", "true");
     call(&rig, "init").assert_said(0, &["[poll_id_order]", "walpost_id"]);
     assert_eq!(order_triggers(&rig), "0");
     rig.write(1, 3, 1);

@@ -53,12 +53,29 @@ fn debezium_table_gets_an_order_column_and_keeps_its_records() {
     rig.configure(|config| config.outbox_key("layout", r#""debezium""#).set("poll.columns", "id", r#""id""#));
     rig.call(&["init"]).assert_said(4, &["[poll_column_type] … id"]);
     rig.configure(|config| config.set("poll.columns", "id", r#""position""#));
-    rig.call(&["init", "--with-enqueue"]).assert_said(0, &["[poll_rows_pending]"]);
+    rig.call(&["init", "--with-enqueue"]).assert_success();
     rig.sql("SELECT walpost.enqueue('order', 'k' || n % 2, 'E', to_jsonb(n)) FROM generate_series(1, 50) AS n");
     let _relay = rig.start_polling();
     rig.wait_until_all_sent();
     assert_eq!(rig.assert_in_order(1..=50), 0);
     assert!(rig.records().iter().all(|record| record.headers.len() == 1));
+}
+
+#[test]
+fn rows_from_before_the_status_column_need_a_decision() {
+    for (choice, expected) in [("send", 1..=3), ("leave", 3..=3)] {
+        let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_older_rows", &[]);
+        rig.sql("CREATE TABLE outbox (id bigserial, aggregate_type text, aggregate_id text, event_type text, payload jsonb)");
+        rig.write(1, 2, 1);
+        rig.call(&["init"])
+            .assert_said(4, &["[poll_rows_pending]", "init --older-rows send", "init --older-rows leave"]);
+        assert_eq!(rig.value("SELECT to_regnamespace('walpost') IS NULL"), "t");
+        rig.call(&["init", "--older-rows", choice]).assert_success();
+        rig.write(3, 3, 1);
+        rig.call(&["init", "--older-rows", "leave"]).assert_said(0, &["changes nothing"]);
+        rig.call(&["run", "--drain"]).assert_success();
+        assert_eq!(rig.numbers(), Vec::from_iter(expected));
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A `DELETE` cannot lose an unsent row, and a `TRUNCATE` that does is reported.
+//! Neither a `DELETE` nor a `TRUNCATE` can lose an unsent row of a table that a relay polls.
 
 use walpost_testkit::ordinary::{Mode, Ordinary, Role};
 use walpost_testkit::relay::Says as _;
@@ -45,6 +45,7 @@ fn only_sent_rows_and_those_that_are_not_due_can_be_deleted() {
         ("next_attempt_at = now() - interval '1 s'", true),
         ("next_attempt_at = now() + interval '1 h', attempt_count = 1", true),
         ("next_attempt_at = now() + interval '1 h'", false),
+        ("status = 'RETRY'", true),
         ("status = 'sent'", false),
     ] {
         let delete = format!("BEGIN; UPDATE outbox SET {state}; DELETE FROM outbox; ROLLBACK");
@@ -70,10 +71,55 @@ fn a_session_that_tunes_the_planner_cannot_delete_unsent_rows() {
     for settings in [
         "SET enable_seqscan = off; SET enable_bitmapscan = off",
         "SET enable_seqscan = off; SET plan_cache_mode = force_generic_plan",
-        "SET enable_bitmapscan = off; SET plan_cache_mode = force_generic_plan",
+        "SET enable_seqscan = off; SET enable_bitmapscan = off; SET plan_cache_mode = force_generic_plan",
     ] {
         assert_refused(&rig, &format!("{settings}; DELETE FROM outbox"));
     }
+}
+
+#[test]
+fn a_row_with_an_ignored_status_can_be_deleted() {
+    let mut rig = Polling::ready("unsent_ignored");
+    rig.set("poll", "ignored_statuses", "['CANCELLED']");
+    rig.init();
+    call(&rig, "run --drain").assert_success();
+    rig.write(1, 2, 1);
+    rig.sql("UPDATE outbox SET status = 'CANCELLED' WHERE id = 1; DELETE FROM outbox WHERE id = 1");
+    assert_refused(&rig, "DELETE FROM outbox");
+}
+
+#[test]
+fn a_test_suite_can_empty_the_table_until_a_relay_has_polled_it() {
+    let rig = Polling::ready("unsent_test_suite");
+    let clean_ups = ["TRUNCATE outbox", "SET session_replication_role = replica; DELETE FROM outbox"];
+    for clean_up in clean_ups {
+        rig.write(1, 1, 1);
+        rig.sql(clean_up);
+    }
+    call(&rig, "run --drain").assert_success();
+    rig.write(1, 1, 1);
+    for clean_up in clean_ups {
+        assert_refused(&rig, clean_up);
+    }
+    call(&rig, "run --drain").assert_success();
+    let error = assert_refused(&rig, "BEGIN ISOLATION LEVEL REPEATABLE READ; TRUNCATE outbox");
+    assert!(error.contains("above READ COMMITTED"), "{error}");
+    rig.sql("TRUNCATE outbox");
+}
+
+#[test]
+fn a_disabled_trigger_of_a_partition_is_reported_and_enabled_again() {
+    let rig = adopting(
+        "unsent_disabled",
+        "CREATE TABLE outbox (…) PARTITION BY LIST (aggregate_type); CREATE TABLE part PARTITION OF outbox DEFAULT",
+    );
+    rig.init();
+    call(&rig, "run --drain").assert_success();
+    rig.sql("ALTER TABLE part DISABLE TRIGGER USER");
+    call(&rig, "check").assert_said(0, &[OMITTED]);
+    rig.init();
+    rig.write(1, 1, 1);
+    assert_refused(&rig, "DELETE FROM part");
 }
 
 #[test]
@@ -84,9 +130,7 @@ fn a_trigger_that_the_relay_fires_cannot_delete_unsent_rows() {
         "CREATE FUNCTION tidy() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN DELETE FROM public.outbox; RETURN NULL; END $$;
          CREATE TRIGGER tidy AFTER UPDATE OF status ON outbox FOR EACH STATEMENT EXECUTE FUNCTION tidy()",
     );
-    let relays_settings =
-        "SET enable_seqscan = off; SET enable_bitmapscan = off; SET plan_cache_mode = force_generic_plan";
-    assert_refused(&rig, &format!("{relays_settings}; UPDATE outbox SET status = 'sent' WHERE id = 1"));
+    assert_refused(&rig, "SET walpost.delete_unsent = relay; UPDATE outbox SET status = 'sent' WHERE id = 1");
 }
 
 #[test]
@@ -188,14 +232,17 @@ fn a_relay_that_has_polled_goes_on_without_a_decision_and_its_prune_needs_none()
 }
 
 #[test]
-fn a_table_that_is_partitioned_by_its_status_gets_a_warning_instead() {
-    let rig = adopting(
+fn a_table_that_is_partitioned_by_its_status_needs_the_triggers_turned_off() {
+    let mut rig = adopting(
         "unsent_moving",
         "CREATE TABLE outbox (…, status text DEFAULT 'pending') PARTITION BY LIST (status);
          CREATE TABLE done PARTITION OF outbox FOR VALUES IN ('sent'); CREATE TABLE rest PARTITION OF outbox DEFAULT",
     );
     call(&rig, "init").assert_said(0, &[&format!("{OMITTED} … moves rows between partitions")]);
     rig.write(1, 2, 1);
+    call(&rig, "run --drain").assert_said(4, &[OMITTED]);
+    rig.set("poll", "order_at_commit", "false");
+    rig.set("poll", "unsent_deletes", "'allow'");
     call(&rig, "run --drain").assert_success();
     rig.assert_in_order(1..=2);
     assert_eq!(rig.value(TRIGGERS), "1");
@@ -211,26 +258,29 @@ fn a_migration_can_change_the_columns_and_then_fails_no_removal() {
 }
 
 #[test]
-fn after_the_short_migration_a_delete_is_refused_and_a_truncation_fails_status() {
+fn after_the_short_migration_a_truncation_is_reported_until_the_first_poll_and_then_refused() {
     let shop = Ordinary::prepare(&*WALPOST, Mode::Poll).unwrap();
     let check = || shop.call(&["check"]).unwrap();
     shop.insert("order", "42", "1").unwrap();
-    shop.call(&["run", "--drain"]).unwrap().assert_success();
-    shop.sql(Role::Owner, "TRUNCATE outbox").unwrap();
-    shop.insert("order", "42", "2").unwrap();
     assert!(shop.sql(Role::Application, "DELETE FROM outbox").unwrap_err().to_string().contains(REFUSED));
     shop.sql(Role::Owner, "BEGIN; TRUNCATE outbox; ROLLBACK; SET walpost.delete_unsent = on; TRUNCATE outbox").unwrap();
-    assert!(!check().output.says(LOSS));
-
-    for lost in 1..=2 {
-        shop.insert("order", "42", "3").unwrap();
+    for _ in 1..=2 {
+        shop.insert("order", "42", "2").unwrap();
         shop.sql(Role::Owner, "TRUNCATE outbox").unwrap();
-        shop.call(&["status"]).unwrap().assert_said(10, &[&format!("{LOSS} … ({lost}) … shop_owner")]);
     }
+    shop.call(&["run", "--drain"]).unwrap();
+    shop.call(&["status"]).unwrap().assert_said(10, &[&format!("{LOSS} … (2) … shop_owner")]);
     let accept = r#"COMMENT ON TRIGGER walpost_truncated ON "public"."outbox" IS NULL"#;
     assert!(check().output.contains(accept));
     shop.sql(Role::Owner, accept).unwrap();
     assert!(!check().output.says(LOSS));
+
+    shop.insert("order", "42", "3").unwrap();
+    assert!(shop.sql(Role::Owner, "TRUNCATE outbox").unwrap_err().to_string().contains(REFUSED));
+    shop.call(&["run", "--drain"]).unwrap().assert_success();
+    let forced = "BEGIN; ALTER TABLE outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; TRUNCATE outbox";
+    assert!(shop.sql(Role::Owner, forced).unwrap_err().to_string().contains("row-level security"));
+    shop.sql(Role::Owner, "TRUNCATE outbox").unwrap();
 
     let removed = shop.call(&["remove", "--yes"]).unwrap();
     removed.assert_said(0, &["[poll_triggers_unused]", "DROP TRIGGER IF EXISTS walpost_deleted"]);

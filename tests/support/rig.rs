@@ -447,7 +447,8 @@ impl Rig {
     /// of its gap. One run may not be enough, because an open transaction of any other test holds the horizon back.
     #[track_caller]
     pub(crate) fn advance_horizon(&self) {
-        let has_passed = format!("SELECT min(settled_xid) > {} FROM walpost.horizon", self.value("SELECT txid_current()"));
+        let has_passed =
+            format!("SELECT min(settled_xid) > {} FROM walpost.horizon", self.value("SELECT txid_current()"));
         eventually("the horizon to pass the latest transaction", || {
             self.catch_up();
             self.value(&has_passed) == "t"

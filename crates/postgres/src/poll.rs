@@ -153,21 +153,24 @@ pub struct Options {
     pub orders_at_commit: bool,
     /// The user's decision, if there is one.
     pub unsent_deletes: Option<UnsentDeletes>,
-    /// Whether a table's integer `id` takes the place of [`Columns::id`], which is then only the default.
-    pub prefers_integer_id: bool,
+    /// Whether a table's integer `id` may take the place of [`Columns::id`], which is then only the default.
+    pub may_use_integer_id: bool,
 }
 
 impl Options {
     /// The ID column that walpost adds to a table.
     pub const OWN_ID: &str = "walpost_id";
 
-    /// Returns the name of a table's ID column. A table of walpost's layout has an integer `id` as its primary key, which
-    /// serves only if the table lacks walpost's own column.
+    /// Returns the name of a table's ID column. Only walpost's own column can follow the commit order, so a table's
+    /// integer `id` serves only if the table was set up with it, or if the settings do without that order.
     #[must_use]
     pub fn id_of(&self, shape: &Table) -> &str {
         let is_integer = |name| shape.kind_of(name).is_some_and(Kind::is_integer);
-        let has_own_id = is_integer(Self::OWN_ID) && shape.has_reference_columns();
-        if self.prefers_integer_id && is_integer("id") && !has_own_id { "id" } else { &self.columns.id }
+        let needs_own_id = self.orders_at_commit && self.settings.is_ordered && !shape.is_set_up_for_polling;
+        if self.may_use_integer_id && is_integer("id") && !is_integer(Self::OWN_ID) && !needs_own_id {
+            return "id";
+        }
+        &self.columns.id
     }
 
     /// Adapts the options to a status column that is a boolean or a time. That column then only says whether a
@@ -227,7 +230,7 @@ impl Default for Options {
             ignored_statuses: Vec::new(),
             orders_at_commit: true,
             unsent_deletes: None,
-            prefers_integer_id: true,
+            may_use_integer_id: true,
         }
     }
 }

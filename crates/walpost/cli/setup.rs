@@ -21,7 +21,7 @@ pub(super) struct Init {
     /// For a migration, use `walpost config sql`.
     #[arg(long, conflicts_with_all = ["retire", "accept_gap"])]
     dry_run: bool,
-    /// What to do with the outbox rows that are older than the slot
+    /// What to do with the outbox rows that are older than the slot, or than a polled table's status column
     ///
     /// The relay publishes nothing until that is decided. After its first start, this applies to added outboxes.
     #[arg(long, value_name = "CHOICE")]

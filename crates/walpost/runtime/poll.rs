@@ -97,10 +97,10 @@ pub(crate) async fn run(
     outcome
 }
 
-/// Fails while a table that no relay has polled needs a decision. Later starts only report these, so that a running
-/// deployment keeps publishing.
+/// Fails while a table that no relay has polled needs a trigger or a decision. Later starts only report these, so that
+/// a running deployment keeps publishing.
 async fn refuse_first_start(sql: &Session, polled: Polled<'_>, table: &PolledTable) -> Result<(), SetupError> {
-    let mut findings = Vec::from_iter(polled.triggers(sql, table).await?.undecided());
+    let mut findings = polled.triggers(sql, table).await?.findings();
     // A previous poller may have left such a row for a retry, and the later rows of its key would overtake it.
     let statuses = statuses::findings(sql, polled, table.shape(), SAMPLED_PAGES).await?;
     findings.extend(statuses.into_iter().filter(|finding| finding.code == codes::POLL_STATUS_UNLISTED));

@@ -54,8 +54,8 @@ section! {
     POLL_MARK_SKIPPED = "poll_mark_skipped":
         "A trigger or rule skips the relay's update or delete. Correct it; the relay retries.";
     POLL_ROWS_PENDING = "poll_rows_pending" (Lasting):
-        "A new status column makes existing rows pending. Mark the published ones as sent, or name the table's own \
-         column as the status.";
+        "A new status column would make the existing rows pending. Decide with `walpost init --older-rows`, or name the \
+         table's own column as the status.";
     POLL_SEQUENCE_CACHED = "poll_sequence_cached" (Lasting):
         "The ID sequence caches values, which breaks the order. Set `CACHE 1`.";
     POLL_SLOT_UNUSED = "poll_slot_unused" (Lasting): "A slot from WAL mode still retains WAL. Drop it.";
@@ -84,7 +84,7 @@ section! {
         "A `TRUNCATE` has removed rows before the relay published them. Stop that, and accept the loss with the SQL in \
          the message.";
     POLL_DELETE_REFUSED = "poll_delete_refused":
-        "PostgreSQL's error for a `DELETE` of a row that is not published yet. \
+        "PostgreSQL's error for a `DELETE` or `TRUNCATE` of a row that is not published yet. \
          [Delete only sent rows](polling.md#removed-rows).";
     POLL_DELETES_UNDECIDED = "poll_deletes_undecided" (Lasting):
         "Something deletes rows from a table that walpost has not polled yet. Set `poll.unsent_deletes`, and run \

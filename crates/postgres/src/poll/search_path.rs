@@ -1,7 +1,8 @@
 //! Finds the application's functions that an update of a polled row calls, and that depend on the search path.
 //!
-//! PostgreSQL evaluates a table's CHECK constraints, index expressions and partition key for each updated row. A function
-//! there may use other objects without their schema, which works under the application's path, but not under walpost's.
+//! PostgreSQL evaluates a table's CHECK constraints, index expressions, partition key and `BEFORE UPDATE` triggers for
+//! each updated row. A function there may use other objects without their schema, which works under the application's
+//! path, but not under walpost's.
 
 use walpost_core::table::TableName;
 
@@ -15,6 +16,10 @@ FROM pg_db_role_setting, unnest(setconfig) AS setting
 WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
     AND starts_with(setting, 'search_path=')";
 
+/// The condition that a trigger fires before each updated row, whichever columns change. The bits 1, 2 and 16 of
+/// `tgtype` stand for ROW, BEFORE and UPDATE.
+pub(crate) const BEFORE_EACH_UPDATE: &str = "tgtype & 19 = 19 AND cardinality(tgattr::int2[]) = 0";
+
 /// Returns a query for the `oid` and `pronamespace` of each such function. `tables` lists the OIDs of a table and its
 /// partitions. `pg_depend` has no entry for a built-in function.
 pub(crate) fn dependent_functions(tables: &str) -> String {
@@ -24,6 +29,8 @@ pub(crate) fn dependent_functions(tables: &str) -> String {
              SELECT 'pg_class'::regclass, relid
              UNION ALL
              SELECT 'pg_constraint', oid FROM pg_constraint WHERE conrelid = relid AND contype = 'c' AND conislocal
+             UNION ALL
+             SELECT 'pg_trigger', oid FROM pg_trigger WHERE tgrelid = relid AND {BEFORE_EACH_UPDATE}
              UNION ALL
              SELECT 'pg_class', indexrelid FROM pg_index
              WHERE indrelid = relid AND (indexprs IS NOT NULL OR indpred IS NOT NULL)) AS parts (class, id),

@@ -4,7 +4,8 @@
 //!   holds its locks until after that, so writers that conflict on any lock get a key's IDs in commit order. [`order`]
 //!   explains how.
 //! - `walpost_deleted` refuses the `DELETE` of an unsent row.
-//! - `walpost_truncated` counts the unsent rows that a `TRUNCATE` removes, in its own comment.
+//! - `walpost_truncated` refuses their `TRUNCATE` once a relay has polled the table. Test suites truncate every table, so
+//!   until then it only counts the removed rows, in its own comment.
 //!
 //! # Design decisions
 //!
@@ -18,9 +19,8 @@
 //!   has parameters, and no migration contains that one.
 
 pub(crate) mod order;
+mod removal;
 
-use walpost_core::codes;
-use walpost_core::problem::Problem;
 use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -33,6 +33,16 @@ use crate::objects::outboxes::short_hash;
 
 /// The setting with which a session may remove unsent rows.
 pub(crate) const DELETE_UNSENT: &str = "walpost.delete_unsent";
+
+/// The condition that a session is the relay's. The application's triggers and cascades inherit these settings from the
+/// relay's statements, so it counts only for a statement's own rows.
+///
+/// An instance of 0.8.0 can run beside this trigger in a rolling update, and lacks the first setting. It is known by its
+/// planner settings, and by a name or a search path that no tuned role of the application has.
+const IS_RELAY: &str = "current_setting('walpost.delete_unsent', true) = 'relay'
+        OR current_setting('enable_seqscan') = 'off' AND current_setting('enable_bitmapscan') = 'off'
+        AND current_setting('plan_cache_mode') = 'force_generic_plan'
+        AND (starts_with(current_setting('application_name'), 'walpost') OR current_setting('search_path') = 'pg_catalog')";
 
 /// One of the triggers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,30 +75,31 @@ impl Trigger {
         }
     }
 
-    /// Returns the statement that creates it. PostgreSQL can replace any but a constraint trigger.
+    /// Returns the statements that create it. PostgreSQL can replace any but a constraint trigger.
     pub(crate) fn create(self, table: &TableName) -> String {
         let name = self.name();
-        let function = self.function().name(table);
+        let call = format!("EXECUTE FUNCTION walpost.{}()", self.function().name(table));
         let counts_row = order::condition(table);
         let table = quote_table(table);
-        let trigger = match self {
+        // Clean-up scripts set `session_replication_role` to get past foreign keys.
+        match self {
             Self::Order => format!(
                 "CREATE CONSTRAINT TRIGGER {name} AFTER INSERT ON {table} DEFERRABLE INITIALLY DEFERRED FOR EACH ROW
-    WHEN ({counts_row})"
+    WHEN ({counts_row})
+    {call}"
             ),
-            // Instances of 0.7.0 run beside this trigger in a rolling update, and only their planner settings identify
-            // their deletes. A role that is tuned for index scans has the first two settings, so all three must match.
-            // The application's triggers and cascades inherit them from the relay's statements.
             Self::Deleted => format!(
                 "CREATE OR REPLACE TRIGGER {name} AFTER DELETE ON {table} FOR EACH ROW
-    WHEN (current_setting('enable_seqscan') = 'on' OR current_setting('enable_bitmapscan') = 'on'
-        OR current_setting('plan_cache_mode') <> 'force_generic_plan' OR pg_trigger_depth() > 0)"
+    WHEN (pg_trigger_depth() > 0 OR ({IS_RELAY}) IS NOT TRUE)
+    {call};
+ALTER TABLE {table} ENABLE ALWAYS TRIGGER {name}"
             ),
-            Self::Truncated => {
-                format!("CREATE OR REPLACE TRIGGER {name} BEFORE TRUNCATE ON {table} FOR EACH STATEMENT")
-            }
-        };
-        format!("{trigger}\n    EXECUTE FUNCTION walpost.{function}()")
+            Self::Truncated => format!(
+                "CREATE OR REPLACE TRIGGER {name} BEFORE TRUNCATE ON {table} FOR EACH STATEMENT
+    {call};
+ALTER TABLE ONLY {table} ENABLE ALWAYS TRIGGER {name}"
+            ),
+        }
     }
 
     pub(crate) fn drop(self, table: &TableName) -> String {
@@ -140,7 +151,7 @@ REVOKE ALL ON FUNCTION walpost.{name}() FROM PUBLIC"
 /// From when the unsent rows of a table are protected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Since {
-    /// At once, because walpost has created the table.
+    /// At once against a plain `DELETE`, because walpost has created the table.
     Creation,
     /// Once a poller has started, because a previous relay may delete the rows that it has published.
     FirstPoll,
@@ -159,6 +170,8 @@ pub(crate) struct Bodies {
     is_application_key: bool,
     /// The quoted schemas that the functions in the table's constraints and indexes may need in their search path.
     schemas: Vec<String>,
+    /// The statuses of the rows that are not meant to be published.
+    ignored_statuses: Vec<String>,
 }
 
 impl Bodies {
@@ -172,7 +185,8 @@ impl Bodies {
         let is_key_of_layout = id == "id" && shape.is_none_or(Table::has_reference_columns);
         let is_application_key = is_key_of_layout || shape.is_some_and(|shape| shape.identity.contains(&id));
         let sql = Sql::new(outbox, options, shape);
-        Self { table: outbox.table.clone(), id, key, sql, is_application_key, schemas }
+        let ignored_statuses = options.ignored_statuses.clone();
+        Self { table: outbox.table.clone(), id, key, sql, is_application_key, schemas, ignored_statuses }
     }
 
     pub(crate) fn of(&self, function: Function, since: Since) -> String {
@@ -208,76 +222,6 @@ impl Bodies {
         AND {is_fired} AND pg_has_role(relowner, current_user, 'USAGE'); IF NOT FOUND THEN RETURN NULL; END IF",
             quote_literal(&self.table.table),
             quote_literal(&quote_identifier(&self.table.schema))
-        )
-    }
-
-    /// Deleting a scheduled row before its time cancels it. Each alternative of the count fits a partial index, so a
-    /// `TRUNCATE` does not read the sent rows.
-    ///
-    /// An error of class 42 means that a migration has changed the table. The relay reports that, and the statement
-    /// goes on.
-    fn removal(&self, since: Since) -> String {
-        let Sql { table, is_sent, is_open, is_dead, is_new, is_ready, is_timed, may_block, .. } = &self.sql;
-        let is_due = self.sql.is_due("clock_timestamp()");
-        let what = format!("cannot delete a row of {} that walpost has not published", self.table);
-        let message = Problem::new(codes::POLL_DELETE_REFUSED, what).to_stored();
-        // Behind a pooler, a plain `SET` would stay on the connection for other clients.
-        let hint = format!(
-            "Delete only the rows WHERE {is_sent}. To give up unpublished events, begin a transaction with: SET LOCAL \
-             {DELETE_UNSENT} = on"
-        );
-        format!(
-            "
-DECLARE walpost_rows int8; BEGIN
-    {leave_other_tables};
-    IF lower(current_setting('{DELETE_UNSENT}', true)) IN ('on', 'true', '1') THEN RETURN NULL; END IF;
-    IF TG_OP = 'DELETE' THEN
-        IF OLD.{is_sent} THEN RETURN NULL; END IF;
-        SELECT count(*) INTO walpost_rows FROM (SELECT OLD.*) AS walpost_row WHERE {is_dead} OR {is_open}
-            AND ({is_new} AND {next} < 'infinity' AND NOT ({is_due})) IS NOT TRUE;
-    ELSE
-        SELECT count(*) INTO walpost_rows FROM {table}
-        WHERE {is_ready}
-            OR {is_timed}
-            OR {may_block};
-    END IF;
-    IF walpost_rows = 0 THEN RETURN NULL; END IF;{wait_for_poller}
-    IF TG_OP = 'DELETE' THEN
-        RAISE restrict_violation USING MESSAGE = {message},
-            HINT = {hint};
-    END IF;
-    SELECT walpost_rows + coalesce((obj_description(oid, 'pg_trigger')::jsonb ->> 'rows')::int8, 0) INTO walpost_rows
-    FROM pg_trigger WHERE tgrelid = TG_RELID AND tgname = TG_NAME;
-    EXECUTE concat('COMMENT ON TRIGGER walpost_truncated ON ', TG_RELID::regclass, ' IS ', quote_literal(
-        jsonb_build_object('format_version', 1, 'rows', walpost_rows, 'role', session_user, 'time', now())));
-    RETURN NULL;
-EXCEPTION WHEN OTHERS THEN
-    IF TG_OP = 'DELETE' AND left(SQLSTATE, 2) <> '42' THEN RAISE; END IF;
-    RAISE WARNING USING MESSAGE = 'walpost cannot check whether the removed rows were published', DETAIL = SQLERRM;
-    RETURN NULL;
-END",
-            leave_other_tables = self.leave_other_tables(),
-            next = self.sql.columns.next_attempt_at,
-            wait_for_poller = if since == Since::FirstPoll { self.wait_for_poller() } else { String::new() },
-            message = quote_literal(&message),
-            hint = quote_literal(&hint),
-        )
-    }
-
-    /// Returns the statements that end a function until a poller has started. If the owner cannot safely find that out,
-    /// the rows are protected.
-    fn wait_for_poller(&self) -> String {
-        format!(
-            "
-    PERFORM FROM pg_class AS own JOIN pg_namespace AS schema ON schema.oid = relnamespace
-    WHERE nspname = 'walpost' AND relname = 'publisher'
-        AND pg_has_role(relowner, current_user, 'USAGE') AND pg_has_role(nspowner, current_user, 'USAGE')
-        AND has_schema_privilege(schema.oid, 'USAGE') AND has_any_column_privilege(own.oid, 'SELECT');
-    IF FOUND THEN
-        PERFORM FROM walpost.publisher WHERE source = {};
-        IF NOT FOUND THEN RETURN NULL; END IF;
-    END IF;",
-            quote_literal(&format!("table {}", self.table))
         )
     }
 }

@@ -47,6 +47,8 @@ pub struct Plan {
     pub unusable_tables: Vec<RelayTable>,
     /// The existing tables that join the publication of an existing slot.
     pub added_tables: Vec<TableName>,
+    /// Whether it adds the status column to a table with rows, which someone must decide to send or to leave.
+    pub decides_about_rows: bool,
     /// Whether something stays missing or outdated, although a relay can run without it.
     pub is_unfinished: bool,
     /// Whether a step repeats grants that `--grant-to`'s role already has. It may have them only through another role.

@@ -93,6 +93,7 @@ pub fn reference_table() -> Table {
         heirs: Vec::new(),
         is_owned: true,
         is_readable: true,
+        is_set_up_for_polling: false,
         identity: vec!["id".to_owned()],
         columns: columns.into(),
         description: Description { columns: described.into(), types: Vec::new(), read_at: None },

@@ -78,7 +78,7 @@ pub(super) fn for_short_migration(source: &PollSource) -> String {
                 "This trigger keeps the commit order. Between an insert and an ALTER TABLE, it needs SET CONSTRAINTS ALL \
                  IMMEDIATE."
             }
-            Function::Removal => "These triggers keep a DELETE or TRUNCATE from losing unpublished rows unnoticed.",
+            Function::Removal => "These triggers keep a DELETE or TRUNCATE from losing unpublished rows.",
         });
         let body = with_leading_semicolons(&bodies.of(function, Since::Creation));
         sql += &format!("CREATE FUNCTION {};\n", function.definition(table, &quote_literal(&body)));
@@ -143,7 +143,7 @@ fn order_of_earlier_table(source: &PollSource, kind: NewTable) -> Vec<String> {
     if options.columns.id == Options::OWN_ID {
         candidates.push((Options::OWN_ID, "true".to_owned()));
     }
-    if kind == NewTable::Walpost && (options.prefers_integer_id || options.columns.id == "id") {
+    if kind == NewTable::Walpost && (options.may_use_integer_id || options.columns.id == "id") {
         let has_own_id = has_column(table, &format!("attname = '{}'", Options::OWN_ID));
         candidates.push(("id", format!("NOT {has_own_id}")));
     }

@@ -124,6 +124,8 @@ pub struct PollSource {
     pub outbox: Outbox,
     /// How it is polled.
     pub options: Options,
+    /// Whether a new status column marks the existing rows as sent.
+    pub leaves_older_rows: bool,
 }
 
 /// The function that inserts into one outbox.

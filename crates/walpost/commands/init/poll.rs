@@ -23,9 +23,6 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
     if extras.is_partitioned {
         require_wal(polled.settings, "--partitioned")?;
     }
-    if extras.older_rows.is_some() {
-        require_wal(polled.settings, "--older-rows")?;
-    }
     // Building an index can take hours.
     let sql = polled.settings.connect(sql::BULK_TIMEOUT).await?;
     let inspected = polled.inspect(&sql, Caller::Operator, extras).await?;
@@ -51,6 +48,11 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
     refuse_errors(&plan.missing_privileges)?;
     refuse_harms(&sql, polled.settings, &plan.steps, extras).await?;
     repair::say_if_set_up(&sql, polled.settings, &plan, run).await?;
+    if extras.older_rows.is_some() && table.is_some() && !plan.decides_about_rows {
+        report!(
+            "--older-rows changes nothing, because the table is empty or its status column says which rows are sent"
+        );
+    }
     steps::apply(polled, &sql, plan.steps, extras).await?;
     advance_sequences(&sql, polled.settings).await?;
     let mut planned = plan.findings;

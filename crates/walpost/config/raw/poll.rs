@@ -84,8 +84,9 @@ section! {
         due_column: Option<Text> = None, "\"due_at\"" | "\"scheduled_for\"";
         /// The names of an existing table's state columns: `id`, `status`, `attempt_count`, `next_attempt_at`,
         /// `last_error`, `sent_at` and `claim_token`. Each defaults to its key, and `walpost init` adds the missing
-        /// ones. `id` defaults to `walpost_id`, unless the table's `id` is an integer. A table of the layout `walpost`
-        /// uses its `walpost_id` if it has one. `status` may also name a boolean or a timestamp that is set once a row is published.
+        /// ones. `id` defaults to `walpost_id`. A table without that column uses its integer `id` if it was set up with
+        /// that, or if `ordering` or `order_at_commit` turns the commit order off. `status` may also name a boolean or a
+        /// timestamp that is set once a row is published.
         columns: Properties<true> = Properties::default(), "{ id = \"position\" }" | "{ id = \"id\" }";
         /// The values of an existing status column: `pending`, `processing`, `sent` and `dead`. Each defaults to its
         /// key. They must differ, except that `processing` may equal `pending`.

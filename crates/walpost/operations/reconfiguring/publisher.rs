@@ -3,7 +3,6 @@
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
-use walpost_postgres::own_records::outbox_records;
 use walpost_postgres::own_records::publisher::{Publisher, slot_source};
 
 use super::profile::Profile;

@@ -29,7 +29,7 @@ use crate::operations::error::{SetupError, refuse_errors};
 use crate::operations::reconfiguring::profile::Profile;
 use crate::operations::rows::tables;
 use crate::operations::setting_up::neighbours::Harms;
-use crate::operations::setting_up::wanted::{self, Extras};
+use crate::operations::setting_up::wanted::{self, Choice, Extras};
 
 /// The settings of a relay in poll mode.
 #[derive(Debug, Clone, Copy)]
@@ -75,6 +75,9 @@ impl<'a> Polled<'a> {
         if sql.is_observer() {
             plan.missing_relay_privileges = Vec::from_iter(self.hidden_rows(sql).await?);
         }
+        if plan.decides_about_rows && extras.older_rows.is_none() && caller == Caller::Operator {
+            plan.findings.push(self.undecided_rows(extras));
+        }
         // Refuse before the existing rows are numbered in the wrong order.
         if lacks_id {
             plan.findings.extend(self.time_column_error(table));
@@ -84,6 +87,16 @@ impl<'a> Polled<'a> {
             plan.findings.extend(schema_check::mismatches(self.outbox, table, &[]));
         }
         Ok(Inspected { table: Some(table.clone()), plan })
+    }
+
+    /// The rows may be the history of another relay, or events that nobody has published.
+    fn undecided_rows(self, extras: &Extras) -> Finding {
+        let with_choice = |choice| Extras { older_rows: Some(choice), ..extras.clone() }.command();
+        let message = "the table has rows and no status column, so nothing is set up until you decide about them";
+        let send = Hint::new("to send them first, run: ").walpost(with_choice(Choice::Send));
+        let leave = Hint::new("to mark them as sent, as when another relay has published them, run: ")
+            .walpost(with_choice(Choice::Leave));
+        Finding::error(codes::POLL_ROWS_PENDING, Subject::outbox(&self.outbox.table), message, send.also(leave))
     }
 
     /// Returns the error for an observer to whom the table may look empty.
@@ -120,7 +133,8 @@ impl<'a> Polled<'a> {
 
     /// Reads the state of the table's triggers.
     pub(crate) async fn triggers(self, sql: &sql::Session, table: &PolledTable) -> Result<Triggers, PostgresError> {
-        let source = PollSource { outbox: self.outbox.clone(), options: self.options.clone() };
+        let source =
+            PollSource { outbox: self.outbox.clone(), options: self.options.clone(), leaves_older_rows: false };
         Triggers::read(sql, &source, table.shape()).await
     }
 

@@ -15,7 +15,7 @@ use crate::config::Settings;
 use crate::config::settings::Store;
 use crate::exit::CommandError;
 
-/// What the operator wants for the rows from before the slot.
+/// What the operator wants for the rows from before the slot, or from before a polled table's status column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Choice {
     Send,
@@ -75,7 +75,11 @@ impl Extras {
 /// Returns all objects that the relay needs.
 pub(crate) fn of(settings: &Settings, caller: Caller, extras: &Extras) -> Wanted {
     let source = match settings.outboxes().first().filter(|_| settings.is_polling()) {
-        Some(outbox) => Source::Poll(Box::new(PollSource { outbox: outbox.clone(), options: settings.poll().clone() })),
+        Some(outbox) => Source::Poll(Box::new(PollSource {
+            outbox: outbox.clone(),
+            options: settings.poll().clone(),
+            leaves_older_rows: extras.older_rows == Some(Choice::Leave),
+        })),
         None => Source::Wal(wal_source(settings, caller, extras)),
     };
     Wanted {

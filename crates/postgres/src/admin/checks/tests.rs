@@ -88,6 +88,7 @@ fn healthy() -> Inspection {
                 heirs: Vec::new(),
                 is_owned: false,
                 is_readable: true,
+                is_set_up_for_polling: false,
                 identity: vec!["id".to_owned()],
                 columns: vec![column("id"), column("payload")],
                 description: Description::default(),

@@ -29,6 +29,7 @@ pub struct InspectedTable {
 
 /// A table as the catalog describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Table {
     /// `r` ordinary, `p` partitioned, `v` view, `m` materialized view, `f` foreign.
     pub kind: char,
@@ -43,6 +44,8 @@ pub struct Table {
     pub is_owned: bool,
     /// Whether the role may read it.
     pub is_readable: bool,
+    /// Whether it has poll mode's index of ready rows, or one of its triggers.
+    pub is_set_up_for_polling: bool,
     /// The replica identity columns. Empty if there are none, or with REPLICA IDENTITY FULL.
     pub identity: Vec<String>,
     /// Its columns in order.
@@ -80,6 +83,9 @@ pub struct TableColumn {
 const TABLE: &str = "
 SELECT c.oid, c.relkind::text AS kind, c.relpersistence <> 'p' AS is_unlogged,
        pg_has_role(c.relowner, 'USAGE') AS is_owned, has_table_privilege(c.oid, 'SELECT') AS is_readable,
+       EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname IN ('walpost_deleted', 'walpost_truncated'))
+           OR EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid
+                      AND (SELECT relname FROM pg_class WHERE oid = indexrelid) ~ '_walpost_ready$') AS is_set_up_for_polling,
        ARRAY(SELECT a.attname::text FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = ANY (i.indkey)
              WHERE i.indrelid = c.oid AND CASE c.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident ELSE false END
              ORDER BY a.attnum) AS identity,
@@ -199,6 +205,7 @@ async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
         root: root.0.zip(root.1).map(|(schema, table)| TableName { schema, table }),
         heirs: children.iter().map(child).collect::<Result<_, Error>>()?,
         is_readable: field(row, "is_readable")?,
+        is_set_up_for_polling: field(row, "is_set_up_for_polling")?,
         identity: field(row, "identity")?,
         is_owned: field(row, "is_owned")?,
         columns: columns.iter().map(column).collect::<Result<_, Error>>()?,

@@ -31,8 +31,9 @@ SELECT pg_catalog.current_setting('default_transaction_read_only') = 'on' AND NO
            AS is_read_only,
        pg_catalog.current_setting('transaction_timeout', true) IS NOT NULL AS has_transaction_timeout";
 
-/// The planner's settings for [`Session::visit`].
-const PLANNER: &str = "enable_seqscan=off enable_bitmapscan=off plan_cache_mode=force_generic_plan";
+/// The settings for [`Session::visit`]. The last lets its own statements delete the unsent rows of a polled table.
+const PLANNER: &str =
+    "enable_seqscan=off enable_bitmapscan=off plan_cache_mode=force_generic_plan walpost.delete_unsent=relay";
 
 pub(super) const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
@@ -240,7 +241,7 @@ impl Session {
     ///
     /// The planner may use only plain index scans. An outbox swings between no backlog and a large one, so its
     /// statistics often favour a plan that reads the whole table. The trigger `walpost_deleted` recognizes walpost's
-    /// own deletes by all of the [planner's settings](PLANNER). In an open transaction, they last until its end.
+    /// own deletes by [these settings](PLANNER). In an open transaction, they last until its end.
     pub(crate) async fn visit(&self, statements: &str, mut visit: impl FnMut(TextRow)) -> Result<(), Error> {
         let settings = if self.is_stateless() { self.local_settings() } else { "SELECT NULL".to_owned() };
         let has_settings = matches!(*self.plans(), Plans::Direct(_));

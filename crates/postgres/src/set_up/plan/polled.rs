@@ -32,6 +32,7 @@ struct TablePlanner<'a> {
     outbox: &'a Outbox,
     /// The options, adapted to the table.
     options: &'a Options,
+    leaves_older_rows: bool,
     shape: &'a Table,
     facts: &'a PolledFacts,
     /// `server_version_num`.
@@ -50,8 +51,16 @@ impl Planner<'_> {
             let owner = self.ownership.service_of(&source.outbox.table);
             let as_owner =
                 Hint::new(with_url_of(owner)).walpost(format!("init --grant-to {}", shell_word(self.relay_role())));
-            let outbox = &source.outbox;
-            let planner = TablePlanner { outbox, options, shape, facts, version, as_owner, plan: &mut self.plan };
+            let planner = TablePlanner {
+                outbox: &source.outbox,
+                options,
+                leaves_older_rows: source.leaves_older_rows,
+                shape,
+                facts,
+                version,
+                as_owner,
+                plan: &mut self.plan,
+            };
             planner.complete(&self.facts.role.name);
         } else if self.may_create_outbox(inspected) {
             self.new_table(source);

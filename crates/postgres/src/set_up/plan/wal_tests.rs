@@ -49,6 +49,7 @@ fn inspected(table: TableName, kind: Option<char>) -> InspectedTable {
         heirs: Vec::new(),
         is_owned: true,
         is_readable: true,
+        is_set_up_for_polling: false,
         identity: Vec::new(),
         columns: Vec::new(),
         description,

@@ -4,10 +4,13 @@ use walpost_core::table::TableName;
 
 use crate::catalog_sql::oid_of;
 use crate::client::identifier::quote_literal;
-use crate::poll::search_path;
+use crate::poll::search_path::{self, BEFORE_EACH_UPDATE};
 use crate::poll::sql::with_partitions;
 
 /// Returns the reason why an update of a new row's ID could fail the application's commit, or have side effects.
+///
+/// The usual trigger for `updated_at` is no such reason, because each of the relay's marks fires it too. Its function
+/// runs as the table's owner here, so it must belong to a role that has those privileges anyway.
 pub(super) fn of_update(table: &TableName, id: &str) -> String {
     // Bit 16 of tgtype stands for UPDATE, and so does the type 2 of a rule.
     format!(
@@ -18,6 +21,8 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
     SELECT concat('the trigger ', quote_ident(tgname), ' would fire on its update') FROM pg_trigger
     WHERE tgrelid IN ({tables}) AND tgtype & 16 = 16 AND tgenabled IN ('O', 'A') AND NOT tgisinternal
         AND tgname <> 'walpost_watch'
+        AND NOT ({BEFORE_EACH_UPDATE}
+            AND EXISTS (SELECT FROM outbox, pg_proc WHERE pg_proc.oid = tgfoid AND pg_has_role(proowner, owner, 'USAGE')))
         AND (cardinality(tgattr::int2[]) = 0
             OR EXISTS (SELECT FROM id WHERE attrelid = tgrelid AND attnum = ANY (tgattr)))
     UNION ALL
@@ -37,8 +42,8 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
     FROM outbox, id JOIN pg_depend ON (refobjid, refobjsubid) = (attrelid, attnum) JOIN pg_sequence ON seqrelid = objid
     WHERE refclassid = 'pg_class'::regclass AND NOT has_sequence_privilege(owner, seqrelid, 'USAGE')
     UNION ALL
-    SELECT concat('the function ', function, ' in a constraint or an index has no SET search_path, and other roles ',
-        'can create objects in the schema ', name) FROM ({schemas}) AS schemas WHERE is_open
+    SELECT concat('the function ', function, ' in a constraint, an index or a trigger has no SET search_path, and ',
+        'other roles can create objects in the schema ', name) FROM ({schemas}) AS schemas WHERE is_open
     UNION ALL
     SELECT concat('the foreign key ', quote_ident(conname), ' refers to the ID')
     FROM id JOIN pg_constraint ON confrelid = attrelid AND attnum = ANY (confkey)

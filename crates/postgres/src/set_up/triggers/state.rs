@@ -1,10 +1,11 @@
 //! Compares the triggers of an existing table with those that its settings call for.
 
 use tokio_postgres::Row;
-use walpost_core::codes;
+use walpost_core::codes::{self, Code};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::subject::Subject;
+use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 
 use super::{install, obstacles, publishes_id, uninstall, wants_order};
@@ -12,10 +13,11 @@ use crate::admin::inspect::Table;
 use crate::admin::repair;
 use crate::catalog_sql::oid_of;
 use crate::client::error::Error;
-use crate::client::identifier::quote_literal;
+use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::{Session, field};
 use crate::objects::RelayTable;
 use crate::own_records::history::deletes::explained_deletes;
+use crate::poll::sql::with_partitions;
 use crate::poll::triggers::{Bodies, Since, Trigger};
 use crate::poll::{Columns, Options, UnsentDeletes, search_path};
 use crate::set_up::PollSource;
@@ -35,6 +37,8 @@ enum Need {
     Install,
     /// It is from an earlier release, or for other settings.
     Replace,
+    /// The table is a partition, and the trigger that it inherits is disabled.
+    Enable,
     /// The settings turn it off.
     Drop,
     /// It would be unsafe, for this reason.
@@ -47,6 +51,13 @@ enum Need {
     Decision(String),
 }
 
+impl Need {
+    /// Returns whether the table is without a trigger that its settings call for.
+    fn is_lack(&self) -> bool {
+        !matches!(self, Self::Nothing | Self::Replace | Self::Drop)
+    }
+}
+
 /// What exists of one trigger.
 #[derive(Debug, Clone, Default)]
 struct Found {
@@ -56,6 +67,7 @@ struct Found {
     is_inherited: bool,
     /// The body of this table's function, if the trigger calls that.
     body: Option<String>,
+    /// Whether it is enabled on the table and on all its partitions.
     is_enabled: bool,
     other_owner: Option<String>,
 }
@@ -96,8 +108,9 @@ pub struct Triggers {
     owner_may_create: bool,
     /// Whether the table has `walpost_order`. Replacing that drops it first, which needs a stronger lock.
     has_order: bool,
-    /// Whether the user must decide about deletes before the first start.
-    awaits_decision: bool,
+    /// Whether the table lacks a protection that its settings call for, and no relay has polled it yet. A relay that
+    /// has been publishing goes on with a warning.
+    prevents_start: bool,
 }
 
 impl Triggers {
@@ -128,15 +141,15 @@ impl Triggers {
             (_, Some(reason)) => Need::Omit(reason),
             (_, None) => deleted.need(&bodies, Trigger::Deleted),
         };
-        let mut awaits_decision = false;
         let is_new = deleted_need == Need::Install && deleted.body.is_none();
         if is_new
             && options.unsent_deletes.is_none()
             && let Some(evidence) = evidence_of_deletes(session, table, &catalog).await?
         {
             deleted_need = Need::Decision(evidence);
-            awaits_decision = !was_polled(session, table).await?;
         }
+        let is_unprotected = order_need.is_lack() || deleted_need.is_lack();
+        let prevents_start = is_unprotected && !was_polled(session, table).await?;
         let needs = vec![
             (Trigger::Order, order_need),
             (Trigger::Deleted, deleted_need),
@@ -149,7 +162,7 @@ impl Triggers {
             needs,
             owner_may_create: catalog.owner_may_create,
             has_order: order.exists,
-            awaits_decision,
+            prevents_start,
         })
     }
 
@@ -188,25 +201,14 @@ impl Triggers {
 
     /// Returns whether a trigger would still be missing after the [changes](Self::changes).
     pub(in crate::set_up) fn stay_incomplete(&self) -> bool {
-        self.needs.iter().any(|(_, need)| matches!(need, Need::FunctionOf(_) | Need::Decision(_)))
+        self.needs.iter().any(|(_, need)| matches!(need, Need::Enable | Need::FunctionOf(_) | Need::Decision(_)))
     }
 
-    /// Returns the error that keeps a first start from publishing, if the user has yet to decide about deletes.
-    #[must_use]
-    pub fn undecided(&self) -> Option<Finding> {
-        let (_, Need::Decision(evidence)) = self.needs.iter().find(|(trigger, _)| *trigger == Trigger::Deleted)? else {
-            return None;
-        };
-        let message = format!("{evidence}, and the event of a row that is deleted before it is sent would be lost");
-        let finding =
-            Finding::error(codes::POLL_DELETES_UNDECIDED, Subject::outbox(&self.table), message, self.choices());
-        self.awaits_decision.then_some(finding)
-    }
-
-    /// Says what the table lacks. One warning covers all triggers, and has the next step for the first of them.
+    /// Says what the table lacks. One finding covers all triggers, and has the next step for the first of them. An error
+    /// keeps the first start from publishing.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        let mut findings = Vec::from_iter(self.undecided());
+        let mut findings = Vec::new();
         let mut problems = Vec::new();
         let missing = self.with_need(&Need::Install);
         if !missing.is_empty() {
@@ -236,14 +238,20 @@ impl Triggers {
                         Hint::new("as that role, drop the function with CASCADE. Then, ").append(self.run_init());
                     problems.push((problem, hint));
                 }
-                Need::Decision(evidence) if !self.awaits_decision => {
+                Need::Enable => {
+                    let enable = format!("ALTER TABLE {} ENABLE TRIGGER {name}", quote_table(&self.table));
+                    let problem = format!("{harm}: the inherited trigger {name} is disabled");
+                    problems.push((problem, Hint::new("as the table's owner, run: ").sql(enable)));
+                }
+                Need::Decision(evidence) if self.prevents_start => findings.push(self.undecided(evidence)),
+                Need::Decision(evidence) => {
                     problems.push((
                         format!("{harm}: the trigger {name} needs a decision, because {evidence}"),
                         self.choices(),
                     ));
                 }
                 Need::OwnId => findings.push(self.foreign_id()),
-                Need::Nothing | Need::Install | Need::Replace | Need::Drop | Need::Decision(_) => {}
+                Need::Nothing | Need::Install | Need::Replace | Need::Drop => {}
             }
         }
         let unwanted = self.with_need(&Need::Drop);
@@ -258,14 +266,19 @@ impl Triggers {
         }
         if let Some((_, hint)) = problems.first() {
             let message = Vec::from_iter(problems.iter().map(|(problem, _)| problem.as_str())).join("; ");
-            findings.push(Finding::warning(
-                codes::POLL_TRIGGERS_OMITTED,
-                Subject::outbox(&self.table),
-                message,
-                hint.clone(),
-            ));
+            findings.push(self.lack(codes::POLL_TRIGGERS_OMITTED, message, hint.clone()));
         }
         findings
+    }
+
+    fn lack(&self, code: Code, message: String, hint: Hint) -> Finding {
+        let severity = if self.prevents_start { Severity::Error } else { Severity::Warning };
+        Finding::new(severity, code, Subject::outbox(&self.table), message, hint)
+    }
+
+    fn undecided(&self, evidence: &str) -> Finding {
+        let message = format!("{evidence}, and the event of a row that is deleted before it is sent would be lost");
+        self.lack(codes::POLL_DELETES_UNDECIDED, message, self.choices())
     }
 
     fn foreign_id(&self) -> Finding {
@@ -274,7 +287,7 @@ impl Triggers {
         let hint =
             Hint::new(format!("stop all instances, and set id = \"{}\" under [poll.columns]. Then, ", Options::OWN_ID))
                 .append(self.run_init());
-        Finding::warning(codes::POLL_ID_ORDER, Subject::outbox(&self.table), message, hint.also(ACCEPT_INSERT_ORDER))
+        self.lack(codes::POLL_ID_ORDER, message, hint.also(ACCEPT_INSERT_ORDER))
     }
 
     fn choices(&self) -> Hint {
@@ -337,15 +350,17 @@ impl Found {
         let query = format!(
             "SELECT tgparentid = 0 IS TRUE AS exists, tgparentid <> 0 IS TRUE AS is_inherited,
                     CASE WHEN tgfoid = pg_proc.oid THEN prosrc END AS body,
-                    tgenabled IN ('O', 'A') IS TRUE AS is_enabled,
+                    (SELECT bool_and(tgenabled IN ('O', 'A')) FROM pg_trigger
+                     WHERE tgrelid IN ({tables}) AND tgname = '{name}') IS TRUE AS is_enabled,
                     nullif(proowner, relowner)::regrole::text AS other_owner
              FROM pg_class
-             LEFT JOIN pg_trigger ON tgrelid = pg_class.oid AND tgname = '{}'
-             LEFT JOIN pg_proc ON proname = '{}' AND pronamespace = to_regnamespace('walpost')
-             WHERE pg_class.oid = {}",
-            trigger.name(),
-            trigger.function().name(table),
-            oid_of(table)
+             LEFT JOIN pg_trigger ON tgrelid = pg_class.oid AND tgname = '{name}'
+             LEFT JOIN pg_proc ON proname = '{function}' AND pronamespace = to_regnamespace('walpost')
+             WHERE pg_class.oid = {oid}",
+            tables = with_partitions(table),
+            name = trigger.name(),
+            function = trigger.function().name(table),
+            oid = oid_of(table)
         );
         let Some(row) = session.query(&query, &[]).await?.pop() else { return Ok(Self::default()) };
         Ok(Self {
@@ -369,7 +384,8 @@ impl Found {
     fn need(&self, bodies: &Bodies, trigger: Trigger) -> Need {
         match &self.other_owner {
             Some(role) => Need::FunctionOf(role.clone()),
-            None if self.is_inherited => Need::Nothing,
+            None if self.is_inherited && self.is_enabled => Need::Nothing,
+            None if self.is_inherited => Need::Enable,
             None if self.is_enabled && self.has_body_of(bodies, trigger) => Need::Nothing,
             None if self.is_enabled && self.body.is_some() => Need::Replace,
             None => Need::Install,

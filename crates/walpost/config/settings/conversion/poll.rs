@@ -40,7 +40,7 @@ impl Conversion<'_> {
         let idle_interval = self.millis(&section.idle_interval_ms, 1, 60_000);
         let batch_rows = section.batch_rows.value.map(|rows| self.count(&section.batch_rows, rows));
         let max_attempts = section.max_attempts.value.map(|attempts| self.count(&section.max_attempts, attempts));
-        options.prefers_integer_id = pairs(&section.columns.value.0).all(|(key, _)| key != "id");
+        options.may_use_integer_id = pairs(&section.columns.value.0).all(|(key, _)| key != "id");
         let (columns, statuses) = (&mut options.columns, &mut options.statuses);
         let names = [
             ("id", &mut columns.id),

@@ -2,10 +2,10 @@
 
 use walpost_core::codes;
 use walpost_core::problem::hint::Hint;
-use walpost_core::severity::Severity;
 
 use super::TablePlanner;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::poll::Statuses;
 use crate::set_up::state_columns::{StateColumn, state_columns};
 use crate::set_up::step::Lock;
 
@@ -59,6 +59,8 @@ impl TablePlanner<'_> {
         let names = &self.options.columns;
         let existing = &self.shape.description;
         let mut changes = Changes::default();
+        let needs_status = !self.has_column(&names.status) && self.options.sent_flag.is_none();
+        self.plan.decides_about_rows = needs_status && self.facts.has_rows && !self.facts.was_polled;
         self.add_state_columns(&mut changes);
         self.add_event_columns(&mut changes);
         if existing.column(&names.next_attempt_at).is_some_and(|column| column.not_null) {
@@ -72,9 +74,6 @@ impl TablePlanner<'_> {
             self.outbox.router.required_columns().contains(&"message_id") && !self.has_column("message_id");
         // That column gets another value in each row.
         self.alter_columns(&changes, adds_message_id);
-        if !self.has_column(&names.status) && self.options.sent_flag.is_none() {
-            self.note_pending_rows();
-        }
     }
 
     fn alter_columns(&mut self, changes: &Changes, rewrites: bool) {
@@ -94,7 +93,9 @@ impl TablePlanner<'_> {
     fn add_state_columns(&mut self, changes: &mut Changes) {
         for StateColumn { key, name, definition, accepts } in state_columns(self.options) {
             let Some(kind) = self.shape.kind_of(name) else {
-                if key != "id" {
+                if key == "status" && self.plan.decides_about_rows && self.leaves_older_rows {
+                    self.add_status_of_sent_rows(changes);
+                } else if key != "id" {
                     changes.add_column(name, &definition);
                 }
                 continue;
@@ -132,14 +133,12 @@ impl TablePlanner<'_> {
         }
     }
 
-    fn note_pending_rows(&mut self) {
-        let message = "the new status column makes all existing rows pending";
-        let remedy = Hint::new("if some are already published, mark them before the first run: ").sql(format!(
-            "UPDATE {} SET {} = {} WHERE …",
-            quote_table(&self.outbox.table),
-            quote_identifier(&self.options.columns.status),
-            quote_literal(&self.options.statuses.sent)
-        ));
-        self.report(Severity::Note, codes::POLL_ROWS_PENDING, message, remedy);
+    /// The existing rows keep the default with which a column was added, so this writes no row.
+    fn add_status_of_sent_rows(&self, changes: &mut Changes) {
+        let Statuses { pending, sent, .. } = &self.options.statuses;
+        let status = &self.options.columns.status;
+        changes.add_column(status, &format!("text NOT NULL DEFAULT {}", quote_literal(sent)));
+        let clause = format!("SET DEFAULT {}", quote_literal(pending));
+        changes.alter_column(status, &clause, "marks the existing rows as sent in");
     }
 }
