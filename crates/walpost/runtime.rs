@@ -28,6 +28,7 @@ pub(crate) mod drain;
 pub(crate) mod driver;
 pub(crate) mod fill;
 pub(crate) mod guard;
+pub(crate) mod identity;
 #[cfg(feature = "kafka")]
 pub(crate) mod partitions;
 pub(crate) mod poll;

@@ -116,7 +116,7 @@ fn standby_whose_filters_pass_none_of_the_rows_is_refused() {
     rig.init();
     let _active = rig.start_streaming();
     rig.configure(including("invoice"));
-    call(&rig, "run").assert_said(4, &["[another_relay_running]"]);
+    call(&rig, "run").assert_said(4, &["[sink_change_unconfirmed] … filters"]);
 }
 
 #[test]

@@ -14,11 +14,10 @@ struct Fixture {
     database: Vec<String>,
 }
 
-/// Removes three unsent rows, and leaves two.
+/// Removes three unsent rows before the first poll, and leaves two.
 fn record() -> Fixture {
     let rig = empty_rig();
     rig.call(&["init", "--with-outbox"]).assert_success();
-    rig.call(&["run", "--drain"]).assert_success();
     let write = |rows| format!("SELECT walpost.enqueue('order', 'a', 'E', '1') FROM generate_series(1, {rows})");
     rig.sql(&write(3));
     rig.sql("TRUNCATE outbox");

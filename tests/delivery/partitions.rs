@@ -65,3 +65,14 @@ fn the_lower_count_of_a_recreated_topic_needs_no_confirmation() {
     assert_hashed_by(&rig, "key", PARTITIONS);
     assert_eq!(rig.value(&format!("SELECT observed -> 'partitions' ->> '{topic}' FROM walpost.publisher")), "3");
 }
+
+#[test]
+fn the_higher_count_of_a_recreated_topic_needs_no_confirmation() {
+    let (rig, topic) = events_rig("recreated");
+    rig.init();
+    rig.catch_up();
+    rig.sql(&format!(r#"UPDATE walpost.publisher SET observed = observed || '{{"partitions": {{"{topic}": 1}}}}'"#));
+    write(&rig, "key");
+    assert!(!rig.catch_up().log.says("[topic_partitions_changed]"));
+    assert_hashed_by(&rig, "key", PARTITIONS);
+}

@@ -60,7 +60,10 @@ fn shop_with_online_replica(mode: &str, server: &Redis) -> (Shop, Proxy) {
     let replication = Proxy::to_port(server.port()).unwrap();
     server.query::<()>(1, &format!("REPLICAOF 127.0.0.1 {}", replication.port())).unwrap();
     eventually("the replica", || server.query::<String>(1, "INFO replication").unwrap().contains("link_status:up"));
-    eventually("the primary", || shows(server, "INFO replication", "state=online"));
+    eventually("the replica's first acknowledgement", || {
+        server.query::<()>(0, "SET warm-up 1").unwrap();
+        shows(server, "INFO replication", "state=online") && !shows(server, "INFO replication", ",offset=0,")
+    });
     (shop, replication)
 }
 
@@ -81,6 +84,31 @@ fn failover_to_a_lagging_replica_loses_nothing_by_default() {
         server.kill().unwrap();
         shop.expect(&server, 6);
     }
+}
+
+#[test]
+fn the_address_of_a_promoted_replica_needs_no_confirmation_and_that_of_another_server_does() {
+    let server = Redis::start(Nodes::Replicated, "").unwrap();
+    let other = Redis::start(Nodes::One, "").unwrap();
+    let (mut shop, _replication) = shop_with_online_replica("wal", &server);
+    let mut drain_at = |port: u16| {
+        let url = format!("'redis://127.0.0.1:{port}'");
+        shop.rig.configure_unconfirmed(|config| config.set(SECTION, "url", &url));
+        shop.write(1, "1");
+        shop.call("run --drain")
+    };
+    drain_at(server.ports()[0]).assert_success();
+    server.query::<()>(1, "REPLICAOF NO ONE").unwrap();
+    drain_at(server.ports()[1]).assert_success();
+    drain_at(other.port()).assert_said(4, &["[sink_change_unconfirmed]"]);
+}
+
+#[test]
+fn a_service_without_wait_gets_the_setting_that_helps() {
+    let server = Redis::start(Nodes::Replicated, "rename-command WAIT \"\"").unwrap();
+    let (mut shop, _replication) = shop_with_online_replica("wal", &server);
+    shop.set(SECTION, "fsync", "false");
+    shop.call("check").assert_said(5, &["sink.redis.replicas = 0"]);
 }
 
 #[test]

@@ -203,6 +203,7 @@ fn a_failed_update_keeps_the_order_within_the_transaction() {
 #[test]
 fn a_later_deferred_foreign_key_to_the_id_fails_no_commit() {
     for (rig, id) in both_layouts("commit_order_referenced") {
+        call(&rig, "run --drain").assert_success();
         rig.sql(&format!("CREATE TABLE receipt (event bigint REFERENCES outbox ({id}) DEFERRABLE INITIALLY DEFERRED)"));
         let slow = format!("{}; INSERT INTO receipt SELECT max({id}) FROM outbox", event(2));
         overtake(&rig.database.url(), &slow, &event(1), "COMMIT");
@@ -503,6 +504,7 @@ fn writers_that_lock_the_key_can_do_without_it() {
 #[test]
 fn a_missing_or_disabled_trigger_is_one_warning_until_init() {
     let rig = Polling::ready("commit_order_repair");
+    call(&rig, "run --drain").assert_success();
     let mut number = 0;
     for damage in [
         "DROP TRIGGER walpost_order ON outbox; DROP TRIGGER walpost_deleted ON outbox",

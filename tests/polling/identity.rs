@@ -29,7 +29,11 @@ fn row_that_took_the_id_of_a_published_one_is_published() {
     let recreate = "ALTER TABLE outbox RENAME TO former; CREATE TABLE outbox (LIKE former INCLUDING ALL)";
     for (label, setting, change) in [
         ("poll_id_delete", ("after_publish", r#""mark""#), "SET walpost.delete_unsent = on; DELETE FROM outbox"),
-        ("poll_id_truncate", ("after_publish", r#""delete""#), "TRUNCATE outbox RESTART IDENTITY"),
+        (
+            "poll_id_truncate",
+            ("after_publish", r#""delete""#),
+            "SET walpost.delete_unsent = on; TRUNCATE outbox RESTART IDENTITY",
+        ),
         ("poll_id_recreate", ("after_publish", r#""mark""#), recreate),
     ] {
         let mut rig = Polling::ready(label);
@@ -90,6 +94,7 @@ fn rows_with_one_id_in_several_partitions_keep_their_own_state() {
              CREATE TABLE c PARTITION OF outbox FOR VALUES IN ('c'); \
              CREATE TABLE d PARTITION OF outbox FOR VALUES IN ('d')",
         );
+        rig.set("poll", "order_at_commit", "false");
         rig.init();
         rig.sql(
             "INSERT INTO outbox (id, aggregate_id, payload, status, next_attempt_at) VALUES \

@@ -31,7 +31,8 @@ fn locked_row_is_published_once_and_a_locked_bad_row_holds_only_its_key() {
 
 #[test]
 fn trigger_finds_unqualified_names_and_its_error_for_one_row_stops_no_other() {
-    let rig = Polling::ready("poll_trigger");
+    let mut rig = Polling::ready("poll_trigger");
+    rig.set("poll", "order_at_commit", "false");
     rig.sql(
         "CREATE TABLE audit (id bigint CONSTRAINT not_seven CHECK (id <> 7));
          CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit VALUES (NEW.id); RETURN NEW; END';

@@ -35,7 +35,7 @@ fn init_waits_for_an_open_transaction_without_blocking_others() {
     let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_wait", &[]);
     rig.sql(&format!("CREATE TABLE outbox ({COLUMNS})"));
     let init = while_locked(&rig.database, INSERT, || {
-        let init = rig.walpost.begin(&["init"]).unwrap();
+        let init = rig.walpost.begin(&["init", "--older-rows", "send"]).unwrap();
         eventually("the report", || {
             without_waiting(&rig, INSERT);
             init.log().contains("waiting for open transactions")
@@ -64,7 +64,7 @@ fn init_adds_no_constraint_that_the_next_insert_could_violate() {
         rig.sql(&format!("{insert}; {insert}"));
 
         rig.set("poll.columns", "id", r#""walpost_id""#);
-        rig.call(&["init"]).assert_success();
+        rig.init();
         rig.sql(&format!("{insert}; {insert}"));
     }
 }
@@ -72,7 +72,7 @@ fn init_adds_no_constraint_that_the_next_insert_could_violate() {
 #[test]
 fn rewrite_is_announced() {
     let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_rewrite", &[]);
-    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}); {INSERT}"));
+    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}, {STATE}); {INSERT}"));
     rig.set("poll.columns", "id", r#""position""#);
     assert!(!rig.call(&["init", "--dry-run"]).output.contains("rewrites the table"));
     rig.sql("ALTER TABLE outbox DROP message_id");
@@ -82,7 +82,9 @@ fn rewrite_is_announced() {
 
 #[test]
 fn partitions_are_indexed_concurrently_and_an_interrupted_init_resumes() {
-    let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_parts", &[]);
+    let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_parts", &[]);
+    // The table then needs no column, and so no lock before the indexes.
+    rig.set("poll", "order_at_commit", "false");
     rig.sql(&format!(
         "CREATE TABLE outbox ({COLUMNS}, {STATE}) PARTITION BY LIST (aggregate_type); \
          CREATE TABLE invoices PARTITION OF outbox FOR VALUES IN ('invoice'); \
@@ -138,7 +140,7 @@ fn command_that_waits_for_one_row_releases_the_others() {
     rig.sql("UPDATE outbox SET status = 'dead'");
     let replay = while_locked(&rig.database, "SELECT FROM outbox WHERE id = 2 FOR UPDATE", || {
         let replay = rig.walpost.begin(&["dlq", "replay", "--all", "--changed", "--yes"]).unwrap();
-        wait_for_waiting(&rig, "SET LOCAL lock_timeout");
+        wait_for_waiting(&rig, "set_config");
         without_waiting(&rig, "UPDATE outbox SET event_type = 'Corrected' WHERE id = 1");
         replay
     });

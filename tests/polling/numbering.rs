@@ -60,8 +60,8 @@ fn rows_are_numbered_by_time_without_a_rewrite() {
                      WHERE relnamespace = 'public'::regnamespace AND relkind = 'r'";
         let before = rig.value(files);
         let size = "The table public.outbox takes … with its indexes";
-        call(&rig, "init --dry-run").assert_said(0, &[size]);
-        let ended = call(&rig, "init");
+        call(&rig, "init --dry-run --older-rows send").assert_said(0, &[size]);
+        let ended = call(&rig, "init --older-rows send");
         ended.assert_said(0, &[size, "numbers the rows"]);
         assert!(!format!("{}{}", ended.output, ended.log).says("[poll_id_order]"), "{ended:?}");
         assert!(ended.output.find("with its indexes") < ended.output.find("numbers the rows"), "{}", ended.output);
@@ -91,7 +91,7 @@ fn writers_go_on_beside_the_numbering_and_an_interrupted_one_resumes() {
         let numbering = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
                          AND state = 'active' AND starts_with(query, '/* walpost setup */ DO')";
         while_locked(&rig.database, "SELECT pg_advisory_xact_lock(1)", || {
-            let init = rig.walpost.begin(&["init"]).unwrap();
+            let init = rig.walpost.begin(&["init", "--older-rows", "send"]).unwrap();
             rig.wait_for_count("(to_jsonb(outbox) ->> 'walpost_id')::int > 0", 999);
             rig.sql("SET lock_timeout = '2s'; INSERT INTO outbox (payload) VALUES ('new')");
             rig.sql(
@@ -122,8 +122,8 @@ fn a_plain_sequence_numbers_the_rows_and_a_pooled_one_does_not() {
 }
 
 #[test]
-fn debeziums_layout_takes_walpost_id_unless_its_id_is_an_integer() {
-    for (id, added) in [("uuid PRIMARY KEY DEFAULT gen_random_uuid()", "1"), ("bigserial PRIMARY KEY", "0")] {
+fn debeziums_layout_takes_walpost_id_whatever_its_own_id_is() {
+    for id in ["uuid PRIMARY KEY DEFAULT gen_random_uuid()", "bigserial PRIMARY KEY"] {
         let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "numbering_default", &[]);
         rig.configure(|config| config.outbox_key("layout", "'debezium'"));
         rig.sql(&format!(
@@ -131,7 +131,7 @@ fn debeziums_layout_takes_walpost_id_unless_its_id_is_an_integer() {
              INSERT INTO outbox (aggregatetype, aggregateid, payload) VALUES ('order', 'k', '1')"
         ));
         rig.init();
-        assert_eq!(rig.value("SELECT count(*) FROM outbox WHERE to_jsonb(outbox) ? 'walpost_id'"), added);
+        assert_eq!(rig.value("SELECT count(*) FROM outbox WHERE to_jsonb(outbox) ? 'walpost_id'"), "1");
         call(&rig, "run --drain").assert_success();
         rig.assert_in_order([1]);
         call(&rig, "tail --last 1 --no-follow").assert_success();
@@ -161,7 +161,7 @@ fn rows_that_a_policy_hides_stop_the_numbering_with_a_hint() {
     ));
     let url = rig.database.endpoint().url_for(&name, None, &name);
     rig.set("source", "url", &toml_string(&url));
-    call(&rig, "init").assert_said(4, &["row-level security"]);
+    call(&rig, "init --older-rows send").assert_said(4, &["row-level security"]);
     assert_eq!(
         rig.value("SELECT count(*) FROM pg_attribute WHERE attrelid = 'outbox'::regclass AND attname = 'walpost_id'"),
         "0"
@@ -177,7 +177,7 @@ fn large_table_gets_the_advice_to_prune_first() {
     rig.sql("ALTER TABLE outbox ALTER payload SET STORAGE EXTERNAL, DROP message_id");
     for (rows, has_advice) in [(1, false), (100, true)] {
         rig.sql(&format!("INSERT INTO outbox (payload) SELECT repeat('x', 1000000) FROM generate_series(1, {rows})"));
-        assert_eq!(call(&rig, "init --dry-run").output.says("remove its published rows"), has_advice);
+        assert_eq!(call(&rig, "init --dry-run --older-rows send").output.says("remove its published rows"), has_advice);
     }
 }
 
@@ -198,7 +198,7 @@ fn relay_in_wal_mode_goes_on_beside_the_numbering() {
         let relay = rig.start_streaming();
         rig.write(1, 10, 2);
         rig.set("source", "mode", r#""poll""#);
-        call(&rig, "init").assert_said(0, &["numbers the rows", "Next: follow the steps"]);
+        call(&rig, "init --older-rows send").assert_said(0, &["numbers the rows", "Next: follow the steps"]);
         rig.set("source", "mode", r#""wal""#);
         rig.write(11, 20, 2);
         call(&rig, "wait").assert_success();

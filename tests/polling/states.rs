@@ -54,7 +54,7 @@ fn init_numbers_existing_rows_by_their_time() {
     rig.sql(
         "INSERT INTO outbox (payload) VALUES (1), (2), (3); UPDATE outbox SET payload = payload WHERE payload = '1'",
     );
-    rig.call(&["init"]).assert_said(0, &["numbers the rows"]);
+    rig.call(&["init", "--older-rows", "send"]).assert_said(0, &["numbers the rows"]);
     rig.sql("INSERT INTO outbox (payload) VALUES (4)");
     assert_eq!(rig.value("SELECT string_agg(payload, ',' ORDER BY walpost_id) FROM outbox"), "1,2,3,4");
     assert!(!rig.call(&["check"]).output.says("[poll_id_order]"));

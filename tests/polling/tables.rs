@@ -34,6 +34,7 @@ fn table_with_its_own_names_and_enums_needs_only_the_printed_sql() {
     rig.call(&["init"]).assert_said(4, &["[poll_status_invalid] … processing", "[poll_status_invalid] … dead"]);
     rig.set("poll", "statuses", r#"{ pending = "NEW", processing = "NEW", sent = "DONE", dead = "it's dead" }"#);
     rig.set("source", "create", "true");
+    rig.set("poll", "order_at_commit", "false");
     rig.start().wait(LIMIT).unwrap().assert_said(4, &["[poll_not_set_up]"]);
     let printed = rig.call(&["init", "--dry-run"]);
     printed.assert_said(0, &[r#"ADD COLUMN "attempt_count""#, "DROP NOT NULL", "UNIQUE INDEX CONCURRENTLY"]);

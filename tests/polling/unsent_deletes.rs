@@ -36,6 +36,7 @@ fn assert_refused(rig: &Polling, statement: &str) -> String {
 #[test]
 fn only_sent_rows_and_those_that_are_not_due_can_be_deleted() {
     let rig = Polling::ready("unsent_states");
+    rig.sql("ALTER TABLE outbox DROP CONSTRAINT outbox_status_check");
     rig.write(1, 1, 1);
     for (state, is_protected) in [
         ("status = 'pending'", true),
@@ -80,6 +81,7 @@ fn a_session_that_tunes_the_planner_cannot_delete_unsent_rows() {
 #[test]
 fn a_row_with_an_ignored_status_can_be_deleted() {
     let mut rig = Polling::ready("unsent_ignored");
+    rig.sql("ALTER TABLE outbox DROP CONSTRAINT outbox_status_check");
     rig.set("poll", "ignored_statuses", "['CANCELLED']");
     rig.init();
     call(&rig, "run --drain").assert_success();
@@ -287,14 +289,17 @@ fn after_the_short_migration_a_truncation_is_reported_until_the_first_poll_and_t
 }
 
 #[test]
-fn a_switch_to_wal_mode_drops_the_triggers_once_no_poller_runs() {
+fn a_switch_to_wal_mode_drops_the_triggers_and_ends_scheduling_once_no_poller_runs() {
     let mut rig = Polling::ready("unsent_switch");
+    let schedule = "SELECT walpost.enqueue('order', 'k', 'E', '1', not_before => now() + interval '1 day')";
     let poller = rig.start_polling();
     rig.set("source", "mode", "'wal'");
     rig.configure(|config| config.outbox_key("layout", "'walpost'"));
     call(&rig, "init");
     assert_eq!(rig.value(TRIGGERS), "3");
+    rig.sql(&format!("BEGIN; {schedule}; ROLLBACK"));
     crate::support::events::stop(poller);
     rig.init();
     assert_eq!(rig.value(TRIGGERS), "0");
+    assert!(rig.database.psql(schedule).unwrap_err().to_string().contains("WAL mode cannot delay an event"));
 }

@@ -9,7 +9,7 @@ use walpost_testkit::servers::{shared_kafka, shared_postgres};
 use crate::support::rig::{LIMIT, Rig, eventually};
 use crate::support::shop::{Shop, TOPIC};
 
-const UNCONFIRMED: &str = "[sink_change_unconfirmed]";
+pub(super) const UNCONFIRMED: &str = "[sink_change_unconfirmed]";
 
 fn run_until_now(rig: &Rig, more: &[&str]) -> Ended {
     rig.call(&[&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")], more].concat())
@@ -32,12 +32,12 @@ fn stdout_takes_no_event_from_kafka_without_a_confirmation() {
     run_until_now(&rig, &[]).assert_success();
 }
 
-fn webhook_shop(mode: &str) -> (Shop, Webhook) {
+pub(super) fn webhook_shop(mode: &str) -> (Shop, Webhook) {
     let receiver = Webhook::start().unwrap();
     (Shop::open(mode, &receiver, receiver.port()), receiver)
 }
 
-fn start(rig: &Rig) -> Relay {
+pub(super) fn start(rig: &Rig) -> Relay {
     let relay = rig.start();
     eventually("the start", || relay.log().says("[streaming]") || relay.log().says("[polling]"));
     relay

@@ -48,6 +48,12 @@ impl Polling {
         self.configure(|config| config.set(section, key, value));
     }
 
+    /// Runs `walpost init` and asserts that it succeeds. Any existing rows without a status are to be sent.
+    #[track_caller]
+    pub(crate) fn init(&self) {
+        self.call(&["init", "--older-rows", "send"]).assert_success();
+    }
+
     pub(crate) fn start_polling(&self) -> Relay {
         let relay = self.start();
         relay.wait_for_log("[polling]", LIMIT).unwrap();

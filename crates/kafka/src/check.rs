@@ -109,12 +109,8 @@ pub fn request_timeout(settings: &Settings) -> Duration {
     Duration::from_millis(settings.get("request.timeout.ms").parse().unwrap_or_default())
 }
 
-/// Asks for the [cluster's ID](Settings::cluster_id), unless this process has done so before. It waits only a few seconds,
-/// because a relay also starts while the brokers are unreachable.
-pub async fn identify_cluster(settings: &Settings) {
-    if settings.cluster_answer().get().is_some() {
-        return;
-    }
+/// Asks for the cluster's ID. It waits only a few seconds, because a relay also starts while the brokers are unreachable.
+pub async fn ask_cluster_id(settings: &Settings) -> Option<String> {
     let (sender, answer) = tokio::sync::oneshot::channel();
     let requested = settings.clone();
     // The answer does not wait for the client to close.
@@ -123,7 +119,7 @@ pub async fn identify_cluster(settings: &Settings) {
             let _ = sender.send(cluster_id(&client, Instant::now() + LIMIT_WHEN_DOWN));
         }
     });
-    let _ = settings.cluster_answer().set(answer.await.ok().flatten());
+    answer.await.ok().flatten()
 }
 
 /// Returns the partition counts of those topics that the brokers describe within a few seconds.

@@ -39,5 +39,5 @@ pub use producer::record::is_legal_topic;
 pub use reader::events::{Consumed, TopicReader};
 pub use reader::stable_offset::settle_topic;
 pub use reader::{LastValues, ReadError, read_topic};
-pub use settings::{KeyPartitions, Limits, Redating, SettingError, Settings, TopicCounts, TopicCreation};
+pub use settings::{Cluster, KeyPartitions, Limits, SettingError, Settings, TopicCounts, TopicCreation};
 pub use transaction::Transactional;

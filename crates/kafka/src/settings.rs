@@ -16,12 +16,12 @@ mod validation;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use error::SettingError;
 use learned::Learned;
-pub use learned::{KeyPartitions, TopicCounts};
+pub use learned::{Cluster, KeyPartitions, TopicCounts};
 pub(crate) use max_clients::MAX_CLIENTS;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 pub use topic_creation::TopicCreation;
@@ -40,17 +40,6 @@ pub struct Limits {
     pub bytes: usize,
 }
 
-/// Which records get the time of sending if their topic's retention would delete them early.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Redating {
-    /// None.
-    Never,
-    /// Those that have the commit time. The user has chosen the column that dates the others.
-    UnlessDatedByRow,
-    /// All.
-    Always,
-}
-
 /// The validated producer settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Settings {
@@ -62,7 +51,8 @@ pub struct Settings {
     linger: Option<Duration>,
     tokens: Tokens,
     topic_creation: Option<Arc<TopicCreation>>,
-    redating: Redating,
+    /// Whether an old record gets the time of sending.
+    redates: bool,
     learned: Learned,
 }
 
@@ -144,7 +134,7 @@ impl Settings {
                 linger,
                 tokens,
                 topic_creation: None,
-                redating: Redating::Never,
+                redates: false,
                 learned,
             })
         } else {
@@ -152,14 +142,14 @@ impl Settings {
         }
     }
 
-    /// Sets which old records get a new timestamp. At first, none does.
+    /// Sets whether old records get a new timestamp. At first, they do not.
     #[must_use]
-    pub fn with_redating(self, redating: Redating) -> Self {
-        Self { redating, ..self }
+    pub fn with_redating(self, redates: bool) -> Self {
+        Self { redates, ..self }
     }
 
-    pub(crate) fn redating(&self) -> Redating {
-        self.redating
+    pub(crate) fn redates(&self) -> bool {
+        self.redates
     }
 
     /// Makes the producer create missing topics by these rules.
@@ -240,14 +230,10 @@ impl Settings {
         &self.learned.key_partitions
     }
 
-    /// Returns the cluster's ID, if [`identify_cluster`](crate::check::identify_cluster) has learned it.
+    /// Returns what the process knows about the cluster's ID.
     #[must_use]
-    pub fn cluster_id(&self) -> Option<&str> {
-        self.learned.cluster_id.get()?.as_deref()
-    }
-
-    pub(crate) fn cluster_answer(&self) -> &OnceLock<Option<String>> {
-        &self.learned.cluster_id
+    pub fn cluster(&self) -> &Arc<Cluster> {
+        &self.learned.cluster
     }
 
     /// Returns a copy with one property set, without validation.

@@ -41,6 +41,7 @@ use bytes::{Bytes, BytesMut};
 pub use ordered::{
     Cursor, Cursors, Ordered, RowFilter, Selection, has_duplicates, has_nulls, is_nondeterministic, validate,
 };
+pub use reader::ordering_serial;
 pub use rows::{Rows, SkippedRows};
 pub use scan::Scan;
 #[cfg(doc)]

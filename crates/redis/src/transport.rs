@@ -45,6 +45,20 @@ impl Destination for Options {
         entry::validate(message)
     }
 
+    /// A promoted replica has the ID of its former primary as `master_replid2`, which is otherwise all zeros.
+    fn server_ids(self: Arc<Self>) -> Pending<Vec<String>> {
+        Box::pin(async move {
+            let link = find_primary(&self).await?;
+            if link.is_cluster {
+                return Ok(Vec::new());
+            }
+            let info: String = link.query(redis::cmd("INFO").arg("replication")).await.unwrap_or_default();
+            let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
+            let ids = ["master_replid:", "master_replid2:"].into_iter().filter_map(field);
+            Ok(ids.filter(|id| id.contains(|digit| digit != '0')).map(str::to_owned).collect())
+        })
+    }
+
     fn connect(self: Arc<Self>) -> Pending<Arc<dyn Connection>> {
         Box::pin(async move {
             let first = Arc::new(Writer::start(find_primary(&self).await?).await?);
@@ -141,8 +155,16 @@ impl Connection for Streams {
     fn send_run(self: Arc<Self>, first: Message, later: Vec<Message>) -> Pending<usize> {
         Box::pin(async move {
             entry::validate(&first)?;
-            let later = later.into_iter().take_while(|message| entry::validate(message).is_ok());
-            let run: Arc<[Message]> = std::iter::once(first).chain(later).collect();
+            let mut arguments = entry::arguments(&first);
+            let mut run = vec![first];
+            for message in later {
+                arguments += entry::arguments(&message);
+                if arguments > writer::SCRIPT_ARGUMENTS || entry::validate(&message).is_err() {
+                    break;
+                }
+                run.push(message);
+            }
+            let run: Arc<[Message]> = run.into();
             let partition = self.options.stream.partition_of(&run[0].record);
             let append = |writer: Arc<Writer>| writer.append(partition, Arc::clone(&run));
             // Only a cluster needs the stream's name for each run.

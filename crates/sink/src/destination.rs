@@ -51,6 +51,12 @@ pub trait Destination: Send + Sync {
         Ok(message)
     }
 
+    /// Returns the ID of the server, and then that of the server whose data it has taken over. There are none if it
+    /// does not reveal them.
+    fn server_ids(self: Arc<Self>) -> Pending<Vec<String>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Connects and logs in.
     fn connect(self: Arc<Self>) -> Pending<Arc<dyn Connection>>;
 }

@@ -84,6 +84,8 @@ list! {
     servers::certificate: Database, Advice, [Check];
     neighbours::connection_limit: Database, Role, [Check, Status, Start], WarnsFor(&[Status, Start]);
     neighbours::locks: Database, Setup, [Check, Status, Relay], WarnsFor(&[Check]), RepeatsOn(Sign::Blockage);
+    // The later checks only warn of these codes.
+    setup::open_questions: Database, Setup, [Check, Status, BeforeSetUp], NotInRelay(RelaySeesIt), NeedsFile;
     slot::start: Wal, Setup, [Check, Status], NotInRelay(RelaySeesIt);
     gaps::unreadable_slot: Wal, Setup, [Check, Status, Wait], NotInRelay(CopiesSlot);
     slot::health: Wal, Health, [Check, Status], NotInRelay(RelaySeesIt);

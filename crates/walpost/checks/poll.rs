@@ -74,13 +74,12 @@ pub(super) async fn instances(context: &Context) -> Checked {
     {
         findings.push(Finding::of(Severity::Error, subject(polled), polled::conflict_problem(&conflict)));
     }
-    let differences = polled.differences(sql, &table).await?.into_iter().map(|(_, finding)| finding);
-    let mut difference = differences.max_by_key(|finding| finding.severity());
+    let mut difference = polled.difference(sql, &table).await?;
     if difference.is_some()
         && context.user != User::Start
         && context.summary().await?.is_some_and(|summary| summary.instances.len() == 1)
     {
-        difference = difference.map(Profile::for_command);
+        difference = Some(Profile::for_command());
     }
     findings.extend(difference);
     Ok(findings)

@@ -10,7 +10,7 @@ use super::{Checked, Context, User};
 use crate::backends::discards;
 use crate::operations::reconfiguring::confirmation;
 use crate::operations::reconfiguring::profile::Profile;
-use crate::operations::reconfiguring::{destination, switch};
+use crate::operations::reconfiguring::{destination, routes, switch};
 use crate::operations::recovering::backfill;
 use crate::operations::rows::sequences;
 use crate::operations::setting_up::schema::Schema;
@@ -58,7 +58,7 @@ pub(super) async fn discarded_events(context: &Context) -> Checked {
 /// Reports that the instance which reads the slot has another configuration.
 pub(super) async fn active_instance(context: &Context) -> Checked {
     let difference = switch::active_instance(context.sql().await?, &context.configured).await?;
-    Ok(Vec::from_iter(difference.map(Profile::for_command)))
+    Ok(Vec::from_iter(difference.map(|_| Profile::for_command())))
 }
 
 /// Without a slot or without leases, other checks already ask for `walpost init`.
@@ -71,6 +71,11 @@ async fn is_set_up(context: &Context) -> Result<bool, PostgresError> {
 
 /// Names the relays that already publish an outbox of a new one.
 pub(super) async fn other_relays(context: &Context) -> Checked {
+    let creates_slot =
+        !context.configured.is_polling() && context.newness.as_ref().is_some_and(|new| new.is_first_set_up);
+    if creates_slot && let Some(error) = routes::abandoned_slot(context.sql().await?, &context.configured).await? {
+        return Ok(vec![error]);
+    }
     let tables = Vec::from_iter(context.configured.outboxes().iter().map(|outbox| outbox.table.clone()));
     let note = relays::publishers_of(context.sql().await?, &tables, Some(&context.configured)).await?;
     Ok(Vec::from_iter(note.map(|note| Finding::of(Severity::Note, "", note))))

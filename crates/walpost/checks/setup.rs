@@ -8,12 +8,14 @@ use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::objects::Object;
 use walpost_postgres::set_up::access::{self, foreign_code, open_functions, owning_relay, web_roles};
 use walpost_postgres::set_up::{self, Action, Caller, Facts, Step};
 
 use super::{Checked, Context, User};
 use crate::operations::checking::marker_indexes;
+use crate::operations::checking::questions::{self, Arrival};
 use crate::operations::setting_up::wanted::{self, Extras};
 
 /// Warns about the roles that can read the dead letters of an outbox, but not the outbox.
@@ -56,6 +58,30 @@ pub(super) async fn failing_dumps(context: &Context) -> Checked {
 pub(super) async fn closed_schema(context: &Context) -> Checked {
     let tables = Vec::from_iter(context.configured.outboxes().iter().map(|outbox| outbox.table.clone()));
     Ok(Vec::from_iter(owning_relay::closed_schema(context.sql().await?, &tables).await?))
+}
+
+/// Reports what the user must say about each table that no relay has published yet.
+pub(super) async fn open_questions(context: &Context) -> Checked {
+    let settings = &context.configured;
+    let mut findings = Vec::new();
+    for outbox in settings.outboxes().iter() {
+        let Some(arrival) = arrival(context, &outbox.table).await? else { continue };
+        let shape = table_shape(context.sql().await?, &outbox.table).await?;
+        if let Some(shape) = shape.filter(|shape| !shape.is_set_up_for_polling) {
+            findings.extend(questions::unanswered(settings, outbox, &shape, arrival));
+        }
+    }
+    Ok(findings)
+}
+
+/// Returns `None` for a table that the relay already follows in WAL mode.
+async fn arrival(context: &Context, table: &TableName) -> Result<Option<Arrival>, PostgresError> {
+    Ok(match &context.newness {
+        _ if context.configured.is_polling() => Some(Arrival::New),
+        Some(newness) if newness.is_first_set_up || newness.added_tables.contains(table) => Some(Arrival::New),
+        Some(newness) => (!newness.has_published).then_some(Arrival::Handover),
+        None => is_new(context).await?.then_some(Arrival::New),
+    })
 }
 
 /// Reports the indexes that reject the application's inserts.

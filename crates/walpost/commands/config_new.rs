@@ -144,7 +144,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
         _ => without_sink + "\n[sink]\ntype = \"null\"\n",
     };
     output::bytes(draft.text().as_bytes());
-    print_notes(&facts, library, &outbox, &request);
+    print_notes(&facts, library, &request);
     if let Some(note) = relays::publishers_of(&sql, std::slice::from_ref(&facts.name), None).await? {
         output::note(note);
     }
@@ -155,12 +155,9 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     Ok(())
 }
 
-fn print_notes(facts: &Facts, library: Option<&Library>, outbox: &Outbox<'_>, request: &Request<'_>) {
+fn print_notes(facts: &Facts, library: Option<&Library>, request: &Request<'_>) {
     if let Some(library) = library {
         complain!("note: {} is the outbox of {}; see `walpost man --read libraries`", facts.name, library.name);
-    }
-    if let Some(message) = outbox.ignored_meaning(request) {
-        output::warning(&Problem::new(codes::COLUMN_IGNORED, message).hint("insert such rows only when they are due"));
     }
     if request.is_polling && request.with_backfill {
         complain!("note: poll mode publishes every pending row, so the file needs no backfill");

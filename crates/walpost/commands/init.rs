@@ -17,6 +17,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::sessions::on_standby;
 use walpost_postgres::client::sql;
 use walpost_postgres::set_up::access::{Access, writers};
+use walpost_postgres::set_up::triggers::TableWithTriggers;
 use walpost_postgres::set_up::{Caller, Difference, Plan, Step, script};
 
 use self::summary::Summary;
@@ -44,7 +45,7 @@ const NEED_CONFIRMATION: [codes::Code; 2] = [codes::SINK_CHANGE_UNCONFIRMED, cod
 ///
 /// # Errors
 /// The database is unreachable, the role lacks a privilege, or an existing object conflicts with the configuration.
-pub(crate) async fn init(settings: Settings, extras: Extras, is_dry_run: bool) -> Outcome {
+pub(crate) async fn init(settings: Settings, mut extras: Extras, is_dry_run: bool) -> Outcome {
     extras.validate(&settings)?;
     let turn = if is_dry_run { None } else { turn::wait(&settings).await? };
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
@@ -55,6 +56,7 @@ pub(crate) async fn init(settings: Settings, extras: Extras, is_dry_run: bool) -
     refuse_foreign_code(&sql, &settings).await?;
     let tables: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
     let new_outboxes = writers::missing_outboxes(&sql, &tables).await?;
+    extras.ends_polling = !settings.is_polling() && !Box::pin(retired_triggers(&sql, &settings)).await?.is_empty();
     drop(sql);
     let run = if is_dry_run { Run::Dry } else { repair::tables_and_grants(&settings, &extras).await? };
     let mut progress = Progress::Complete;
@@ -250,18 +252,21 @@ async fn settle_added_rows(
     Ok(())
 }
 
-/// Drops the triggers of the outboxes that are no longer polled.
-pub(super) async fn drop_triggers(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+/// Returns the outboxes that are no longer polled, and still have the triggers.
+async fn retired_triggers(sql: &sql::Session, settings: &Settings) -> Result<Vec<TableWithTriggers>, PostgresError> {
     let unused = triggers::unused(sql, settings).await?;
     if unused.is_empty() {
-        return Ok(());
+        return Ok(unused);
     }
     // Unsent rows stay protected while the operator may still return to poll mode.
     let unconfirmed = Box::pin(confirmation::review(sql, settings)).await?.unconfirmed;
-    if unconfirmed.iter().any(|change| change.finding.code == codes::MODE_CHANGE_UNCONFIRMED) {
-        return Ok(());
-    }
-    for table in unused {
+    let may_return = unconfirmed.iter().any(|change| change.finding.code == codes::MODE_CHANGE_UNCONFIRMED);
+    Ok(if may_return { Vec::new() } else { unused })
+}
+
+/// Drops the triggers of the outboxes that are no longer polled.
+pub(super) async fn drop_triggers(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    for table in retired_triggers(sql, settings).await? {
         match triggers::drop(sql, &table).await? {
             Some(warning) => problems::print(&[warning], "warning", output::report_problem),
             None => report!("Dropped the triggers of poll mode from {}", table.name),

@@ -94,7 +94,7 @@ async fn relay_until(
             let relay = Box::pin(relay(settings.clone(), end, status.clone(), stopper.clone()));
             #[cfg(feature = "kafka")]
             let relay = crate::runtime::partitions::recording(settings, &status, relay);
-            let outcome = relay.await;
+            let outcome = crate::runtime::identity::recording(settings, relay).await;
             redactions::record_last(settings).await;
             outcome
         });

@@ -41,6 +41,7 @@ const KEYS: [(&str, &[&str]); 7] = [
             "trace_column",
             "time_column",
             "time_zone",
+            "ignored_columns",
             "type_column",
             "include_routes",
             "exclude_routes",
@@ -81,8 +82,15 @@ const KEYS: [(&str, &[&str]); 7] = [
 const WITH_DOLLARS: [&str; 3] = ["json_fields", "router", "regex_router"];
 
 /// The keys whose variables hold a list with commas.
-const LISTS: [&str; 6] =
-    ["publication", "include_routes", "exclude_routes", "include_types", "exclude_types", "ignored_statuses"];
+const LISTS: [&str; 7] = [
+    "publication",
+    "ignored_columns",
+    "include_routes",
+    "exclude_routes",
+    "include_types",
+    "exclude_types",
+    "ignored_statuses",
+];
 
 /// What a relay stores about itself. The field names are part of a stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,6 +193,11 @@ impl Description {
             defers: dead_letter.defers,
             sections,
         }
+    }
+
+    /// Returns settings that are only compared, and connect to nothing. Keys that the file omitted have today's defaults.
+    pub(crate) fn for_comparison(&self) -> Option<Settings> {
+        self.settings("postgres://none@localhost/none").ok()
     }
 
     /// Returns the settings of a command that reaches this relay's database at `url`. They have no sink and no port.

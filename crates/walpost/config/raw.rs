@@ -323,8 +323,12 @@ section! {
         /// The IANA name of the zone in which the table's columns of type `timestamp` (without time zone) are written.
         /// `DEFAULT now()` writes the writer's local time there. The zone applies to the record timestamp, to the age
         /// of rows, and to the times of poll mode. It also applies to placeholders, but not to a plain key or to
-        /// Debezium's placements. Without it, these columns count as UTC, as in Debezium.
+        /// Debezium's placements. The first set-up of a table needs it if walpost reads a time from such a column.
+        /// Otherwise, these columns count as UTC, as in Debezium.
         time_zone: Option<Text> = None, "\"Europe/Berlin\"" | "\"UTC\"";
+        /// The columns that neither delay nor cancel a row, although their names suggest it. The first set-up of a
+        /// table [asks about each such column](outboxes.md#columns-that-delay-or-cancel-a-row).
+        ignored_columns: Option<Names> = None, "[\"expires_at\"]" | "[\"next_attempt_at\"]";
         /// The column that holds an event's type, for filters, contracts, registry subjects and CloudEvents. Defaults
         /// to `type`, or to `event_type` with the layout `walpost`.
         type_column: Option<Text> = None, "\"event_name\"" | "\"kind\"";
@@ -471,6 +475,9 @@ section! {
         /// default to the brokers' settings.
         topic_creation: Properties<true> = Properties::default(),
             "{ \"default.partitions\" = 6 }" | "{ \"default.partitions\" = 3 }";
+        /// Whether an [old record](kafka.md#old-records-and-retention) keeps its timestamp, although Kafka may then
+        /// delete or reject it. Use it for topics that keep their records, if the relay cannot read their settings.
+        keep_timestamps: bool = false, "true" | "false";
     }
 }
 

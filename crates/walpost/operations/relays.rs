@@ -51,15 +51,28 @@ impl Relay {
 /// Stores the description of a relay that is about to publish.
 pub(crate) async fn describe(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
     let description = Description::of(settings);
-    let stored = match note(sql, &source(settings), DESCRIPTION).await {
-        // The relay needs nothing from the old description.
-        Err(PostgresError::DamagedRecord(_)) => None,
-        stored => stored?,
-    };
-    if stored.as_ref() != Some(&description) {
+    if last_description(sql, settings).await?.as_ref() != Some(&description) {
         store_note(sql, &source(settings), DESCRIPTION, Some(&description)).await?;
     }
     Ok(())
+}
+
+/// Returns the description of the relay's last start.
+pub(crate) async fn last_description(
+    sql: &sql::Session,
+    settings: &Settings,
+) -> Result<Option<Description>, PostgresError> {
+    match note(sql, &source(settings), DESCRIPTION).await {
+        // A start replaces it.
+        Err(PostgresError::DamagedRecord(_)) => Ok(None),
+        stored => stored,
+    }
+}
+
+/// Returns each source that has a description, with that.
+pub(crate) async fn descriptions(sql: &sql::Session) -> Result<Vec<(String, Description)>, PostgresError> {
+    let notes = all_notes(sql, DESCRIPTION).await?;
+    Ok(notes.into_iter().filter_map(|(source, description)| Some((source, description?))).collect())
 }
 
 async fn all(sql: &sql::Session) -> Result<Vec<Relay>, PostgresError> {
@@ -233,8 +246,7 @@ pub(crate) async fn publishers_of(
         relays.retain(|relay| relay.name != own.name());
     }
     let publishes = |relay: &Relay| {
-        let settings =
-            relay.description.as_ref().and_then(|stored| stored.settings("postgres://none@localhost/none").ok());
+        let settings = relay.description.as_ref().and_then(Description::for_comparison);
         settings.is_some_and(|settings| settings.outboxes().iter().any(|outbox| tables.contains(&outbox.table)))
     };
     relays.retain(publishes);

@@ -23,8 +23,7 @@ use walpost_core::codes::{self, Code};
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::poll::{Fatal, Poller, Request};
 use walpost_core::port::{Delivery, Sink as _};
-use walpost_core::problem::Problem;
-use walpost_core::problem::logged;
+use walpost_core::problem::{Problem, logged};
 use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
 use walpost_postgres::Error as PostgresError;
@@ -110,7 +109,7 @@ async fn refuse_first_start(sql: &Session, polled: Polled<'_>, table: &PolledTab
     }
 }
 
-/// Opens the table and joins its instances. Retries while the database is unreachable.
+/// Opens the table and joins its instances. Retries while the database is unreachable, or a moved destination.
 async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTable, Membership), CommandError> {
     let retry = polled.settings.retry();
     let mut backoff = Backoff::new(retry.initial(), retry.max(), seed());
@@ -123,8 +122,10 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             sql.keep_facts();
             let table = polled.open(&sql, None).await?;
             Schema::read(&sql, polled.settings).await?.map_err(|finding| CommandError::refusal(&finding))?;
-            if let Some(refusal) = confirmation::refusal(&sql, polled.settings).await? {
-                return Err(CommandError::refusal(&refusal).into());
+            match confirmation::obstacle(&sql, polled.settings).await? {
+                Some(change) if change.is_uncertain => return Ok(Err(change.finding)),
+                Some(change) => return Err(CommandError::refusal(&change.finding).into()),
+                None => {}
             }
             if !table.was_polled(&sql).await? {
                 refuse_first_start(&sql, polled, &table).await?;
@@ -139,7 +140,7 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             let reasons = table.retry_reasons(&sql).await?;
             let mut problems = reasons.iter().map(|reason| polled.retry_problem(reason));
             let outage = problems.find(|problem| OUTAGES.contains(&problem.code));
-            Ok((table, membership, outage))
+            Ok(Ok((table, membership, outage)))
         };
         let status = recorder.status();
         let reason = match lock_wait::recording(polled.settings.connection(), status, Box::pin(attempt)).await {
@@ -149,8 +150,9 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             {
                 error.problem()
             }
-            result => {
-                let (table, membership, outage) = result?;
+            Err(error) => return Err(error.into()),
+            Ok(Err(unidentified)) => Problem::from(unidentified),
+            Ok(Ok((table, membership, outage))) => {
                 // The outage that an earlier instance has met lasts until the destination accepts an event.
                 if let Some(problem) = outage {
                     recorder.poll_failed(&Failure::new(Class::Sink, problem), None, recorder.status().clock().now());

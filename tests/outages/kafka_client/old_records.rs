@@ -86,6 +86,8 @@ fn record_past_half_of_the_retention_gets_the_time_of_sending_and_reconcile_find
             ("expired", "30 days", WEEK, true),
             ("half", "4 days", WEEK, true),
             ("brief", "2 hours", ("retention.ms", "3600000"), true),
+            // The default of Amazon MSK's Express brokers.
+            ("limited", "2 days", ("message.timestamp.before.max.ms", "86400000"), true),
             ("recent", "3 days", WEEK, false),
             ("unlimited", "30 days", ("retention.ms", "-1"), false),
             ("compacted", "30 days", ("cleanup.policy", "compact"), false),
@@ -100,7 +102,7 @@ fn record_past_half_of_the_retention_gets_the_time_of_sending_and_reconcile_find
         for (topic, _, _, is_redated) in topics {
             assert_dated(&rig, topic, is_redated);
         }
-        rig.call(&["reconcile", "--since", "40d"]).assert_said(0, &["matching … 18"]);
+        rig.call(&["reconcile", "--since", "40d"]).assert_said(0, &["matching … 21"]);
     }
 }
 
@@ -137,7 +139,8 @@ fn old_record_gets_the_time_of_sending_once_its_missing_topic_exists() {
 
 #[test]
 fn short_run_warns_once_about_each_topic_that_will_delete_its_records() {
-    let rig = dated_rig(shared_kafka(), "expiring");
+    let mut rig = dated_rig(shared_kafka(), "expiring");
+    rig.configure(|config| config.set("sink", "keep_timestamps", "true"));
     rig.init();
     let topics = [
         ("expired", "30 days", WEEK, true),
@@ -156,13 +159,13 @@ fn short_run_warns_once_about_each_topic_that_will_delete_its_records() {
         let warning = format!("[records_expiring] … retention.ms = 604800000 … {} … LogAppendTime", rig.topic(topic));
         assert_eq!(log.count_lines(&warning), usize::from(is_expiring), "{topic}: {log}");
     }
-    assert!(!log.says("[topic_retention_unknown]"), "{log}");
 }
 
 #[test]
 fn exactly_once_backfill_warns_about_expired_records() {
     let mut rig = dated_rig(shared_kafka(), "expiring_backfill");
     rig.keep_all_in_kafka();
+    rig.configure(|config| config.set("sink", "keep_timestamps", "true"));
     rig.configure(|config| config.outbox_key("backfill", r#"{ order_by = "id" }"#));
     shared_kafka().create_topic_with(&rig.topic("old"), 1, &[WEEK]).unwrap();
     insert(&rig, "old", "30 days", &[32; 20]);
@@ -172,7 +175,7 @@ fn exactly_once_backfill_warns_about_expired_records() {
 
 #[test]
 #[ignore = "slow: starts a broker with ACLs"]
-fn old_records_cause_a_warning_if_the_retention_is_unreadable() {
+fn a_named_timestamp_is_replaced_after_half_a_week_if_the_retention_is_unreadable() {
     let kafka = guarded_kafka();
     let mut rig = dated_rig(kafka.endpoint(), "retention_denied");
     kafka.endpoint().create_topic(&rig.topic("old"), 1).unwrap();
@@ -181,8 +184,14 @@ fn old_records_cause_a_warning_if_the_retention_is_unreadable() {
     let user = kafka.add_user(&name, "pearl").unwrap();
     user.allow(true, Resource::Topics(&rig.topic("")), &[Operation::Write, Operation::Describe]).unwrap();
     log_in(&mut rig, &name, "SCRAM-SHA-512", "pearl");
-    insert(&rig, "old", "30 days", &[32]);
-    rig.catch_up().assert_said(0, &["[topic_retention_unknown] … DescribeConfigs"]);
+    insert(&rig, "old", "3 days", &[32]);
+    insert(&rig, "old", "4 days", &[32]);
+    rig.catch_up();
+    let records = rig.consumer().read_count(2, LIMIT).unwrap();
+    assert_eq!(
+        Vec::from_iter(records.iter().map(|record| record.header("walpost-timestamp").is_some())),
+        [false, true]
+    );
 }
 
 #[test]

@@ -1,15 +1,33 @@
 //! The calls to SNS.
 
+use std::time::Duration;
+
 use aws_sdk_sns::Client;
 use aws_sdk_sns::error::{BuildError, ProvideErrorMetadata as _};
 use aws_sdk_sns::operation::list_subscriptions_by_topic::ListSubscriptionsByTopicOutput;
 use aws_sdk_sns::types::{MessageAttributeValue, PublishBatchRequestEntry};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::subject::Subject;
 use walpost_sink::{Pending, SendError, Subscribers, unsafe_setting};
 
 use super::entry::{ATTRIBUTE_TYPE, Entry};
 use super::{Api, Outcomes, classify};
+
+/// The time between two calls of `ListSubscriptionsByTopic`. An account may make 30 a second in each region, which AWS does
+/// not raise ("Amazon SNS endpoints and quotas"). This leaves half of them to a second instance or to `walpost check`.
+const LIST_INTERVAL: Duration = Duration::from_millis(70);
+
+/// Waits until this process may make that call again.
+async fn await_turn() {
+    static LAST_CALL: Mutex<Option<Instant>> = Mutex::const_new(None);
+    let mut last_call = LAST_CALL.lock().await;
+    if let Some(last_call) = *last_call {
+        sleep_until(last_call + LIST_INTERVAL).await;
+    }
+    *last_call = Some(Instant::now());
+}
 
 impl Api for Client {
     fn send_batch(&self, target: String, entries: Vec<Entry>) -> Pending<Outcomes> {
@@ -33,6 +51,7 @@ impl Api for Client {
     fn check(&self, target: String) -> Pending<Option<Finding>> {
         let request = self.list_subscriptions_by_topic().topic_arn(&target);
         Box::pin(async move {
+            await_turn().await;
             let answer = match request.send().await {
                 Ok(answer) => answer,
                 Err(error) if error.code().is_some_and(classify::is_forbidden) => {
@@ -51,6 +70,7 @@ impl Api for Client {
     fn subscribers(&self, target: String) -> Pending<Subscribers> {
         let request = self.list_subscriptions_by_topic().topic_arn(&target);
         Box::pin(async move {
+            await_turn().await;
             let listed = match request.send().await {
                 Ok(listed) => listed,
                 Err(error) if error.code().is_some_and(classify::is_forbidden) => return Ok(Subscribers::Present),

@@ -18,7 +18,8 @@ section! {
     RELAY_NOT_SET_UP = "relay_not_set_up":
         "The database has no record of the file's relay. Use the file of a relay that exists, or `--url`.";
     RELAY_EXISTS = "relay_exists":
-        "Another relay already publishes this table. A second one publishes each event again.";
+        "Another relay already publishes this table. A second one publishes each event again, and one that differs \
+         only in its slot is refused.";
     RELAY_NOT_CHOSEN = "relay_not_chosen":
         "[`--url`](incidents.md) found no relay, several, or none with that name. Choose one with `--relay`.";
     FILE_NEEDED = "file_needed": "This does not work with [`--url`](incidents.md) alone. Use the relay's file.";

@@ -142,7 +142,5 @@ section! {
     RECORDS_EXPIRING = "records_expiring" (Lasting):
         "Records are nearly as old as the topic's `retention.ms`, or older, so Kafka may soon delete them. Raise it, \
          or use `LogAppendTime`.";
-    TOPIC_RETENTION_UNKNOWN = "topic_retention_unknown" (Lasting):
-        "Records are over an hour old, and the topic's `retention.ms` is unreadable. Grant `DescribeConfigs`.";
     TOPIC_TIMESTAMP_LIMIT = "topic_timestamp_limit" (Lasting): "The topic's timestamp limits may refuse events.";
 }

@@ -86,8 +86,9 @@ section! {
     COLUMN_NOT_GUESSED = "column_not_guessed":
         "`config new` cannot know a column, a topic, or which rows are published. Follow the `DECIDE` comment in its \
          output.";
-    COLUMN_IGNORED = "column_ignored":
-        "A column seems to delay or cancel a row, but WAL mode publishes every row at once.";
+    COLUMN_UNDECIDED = "column_undecided":
+        "A column seems to delay or cancel a row. \
+         [Say what it means](outboxes.md#columns-that-delay-or-cancel-a-row) before the first set-up.";
     OUTBOX_NOT_PUBLISHABLE = "outbox_not_publishable":
         "The table's library keeps no plain events in it, or cannot be polled. See [libraries.md](libraries.md).";
     POLL_MODE_CHOSEN = "poll_mode_chosen":

@@ -150,8 +150,7 @@ section! {
     COLUMN_GENERATED = "column_generated" (Lasting): "A column that the router needs is generated, and not published.";
     COLUMN_TYPE_UNUSABLE = "column_type_unusable" (Lasting): "A column's type does not suit its router option.";
     TIME_ZONE_UNSET = "time_zone_unset" (Lasting):
-        "A `timestamp` column is read as UTC, but the database or a writing role has another zone. Set \
-         `outbox.time_zone`.";
+        "walpost reads a time from a `timestamp` column, which has no zone. Set `outbox.time_zone`.";
     PATTERN_NOT_PUBLISHED = "pattern_not_published":
         "A `table_pattern` needs a `FOR ALL TABLES` publication. Recreate it as the message shows.";
     PATTERN_TABLE_SKIPPED = "pattern_table_skipped" (Lasting):

@@ -26,16 +26,14 @@ section! {
             "Keep any active instance running. Fix the cause that the log gives, and run `walpost check`.");
     TAKEOVER_CHECK_PASSED = "takeover_check_passed": "The standby can take over again.";
     SINK_CHANGE_UNCONFIRMED = "sink_change_unconfirmed" (Lasting):
-        "The configuration has another destination, or would abandon dead letters. Restore it, or [confirm the \
-         change](checkpoints.md#change-the-sink).";
+        "The configuration has another destination, other topics or a narrower filter, or would abandon dead letters. \
+         Restore it, or [confirm the change](checkpoints.md#change-the-sink).";
     MODE_CHANGE_UNCONFIRMED = "mode_change_unconfirmed" (Lasting):
         "The other mode has left a slot or dead letters. See [Switching modes](polling.md#switching-modes).";
     MODE_CHANGED = "mode_changed" (Lasting):
         "WAL mode has left dead letters, which poll mode ignores. Delete them once their rows are sent.";
     DISCARDED_ROWS_MARKED = "discarded_rows_marked":
         "The first start in poll mode has marked the rows that were dropped or erased as sent.";
-    ANOTHER_RELAY_RUNNING = "another_relay_running" (Lasting):
-        "A relay with other filters is reading the same slot or table. Give each relay its own.";
     INSTANCE_DIFFERS = "instance_differs" (Lasting):
         "A running instance has another name, destination or filter, which is normal during an update.";
     SINK_RECORDED = "sink_recorded": "The relay has a new destination. Earlier events are not published again.";

@@ -2,6 +2,7 @@
 
 mod shaped;
 
+use std::cell::RefCell;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -64,6 +65,8 @@ pub struct Binding {
     pub(super) version: Option<Slot<Column>>,
     pub(super) key: Slot<KeySource>,
     pub(super) route: Slot<Route>,
+    /// The error of the key or the route, if the table no longer has a column for it.
+    pub(crate) lost_order_column: Option<RowError>,
     /// The columns of the router's transform, if it has one.
     pub(super) attributes: Option<Arc<Slot<AttributeColumns>>>,
     pub(super) topics: TopicCache,
@@ -229,8 +232,14 @@ impl Binding {
             Some(id) if mapping.id_is_unique => Some((mapping.table.clone().unwrap_or_else(streamed), id)),
             _ => None,
         };
-        let schedule = mapping.wal_schedule_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok());
+        let schedule = mapping.wal_schedule_column.as_ref().filter(|name| !mapping.ignored_columns.contains(name));
+        let schedule = schedule.and_then(|name| finder.typed(name, Role::TIMESTAMP).ok());
+        let key = shape.key();
+        let route = shape.route();
+        let order_errors = [key.as_ref().err(), route.as_ref().err()];
+        let lost_order_column = finder.lost_columns.take().into_iter().find(|lost| order_errors.contains(&Some(lost)));
         Self {
+            lost_order_column,
             unique_id,
             width: relation.columns.len(),
             extractions: None,
@@ -241,8 +250,8 @@ impl Binding {
             schedule: schedule.map(|column| Schedule { column, described_at: description.read_at }),
             time_zone: mapping.time_zone.clone(),
             version: version.map(|name| finder.typed(name, Role::VERSION)),
-            key: shape.key(),
-            route: shape.route(),
+            key,
+            route,
             attributes: transform.as_ref().map(|transform| Arc::new(finder.attributes(mapping, transform.columns()))),
             context: connector.context.clone(),
             topics: TopicCache::default(),
@@ -370,6 +379,8 @@ struct Finder<'r, 'a> {
     /// The relation's schema. The server sends an empty name for `pg_catalog`.
     schema: &'r str,
     table: Arc<str>,
+    /// The errors for the columns that both the relation and the present table lack.
+    lost_columns: RefCell<Vec<RowError>>,
 }
 
 impl<'r, 'a> Finder<'r, 'a> {
@@ -384,6 +395,7 @@ impl<'r, 'a> Finder<'r, 'a> {
             option_keys,
             schema,
             table: table.to_string().into(),
+            lost_columns: RefCell::default(),
         }
     }
 
@@ -498,7 +510,9 @@ impl<'r, 'a> Finder<'r, 'a> {
             let _ = write!(cause, "{separator} \"{}\"", column.name);
         }
         let what = format!("column \"{name}\" is missing from table {}", self.table);
-        RowError::new(Problem::new(codes::COLUMN_MISSING, what).cause(cause))
+        let error = RowError::new(Problem::new(codes::COLUMN_MISSING, what).cause(cause));
+        self.lost_columns.borrow_mut().push(error.clone());
+        error
     }
 
     /// Explains a column that the table has, and the stream did not send.

@@ -76,6 +76,10 @@ pub struct Mapping {
     pub due_column: Option<String>,
     /// In WAL mode, the column in which a writer would schedule a row for poll mode.
     pub wal_schedule_column: Option<String>,
+    /// Whether the file names that column, as opposed to leaving it at its default.
+    pub names_schedule_column: bool,
+    /// The columns that neither delay nor cancel a row, whatever their names suggest.
+    pub ignored_columns: Vec<String>,
     /// The values that are read from inside JSON columns. Each hides a column with its name.
     pub json_fields: Vec<JsonField>,
     /// The names and values of the headers that every record gets.
@@ -138,6 +142,8 @@ impl Default for Mapping {
             time_zone: None,
             due_column: None,
             wal_schedule_column: None,
+            names_schedule_column: false,
+            ignored_columns: Vec::new(),
             json_fields: Vec::new(),
             constant_headers: Vec::new(),
             is_keyless: false,

@@ -5,6 +5,7 @@ use super::event::Event;
 use super::time_zone::TimeZone;
 use crate::codes;
 use crate::diagnostics::row_error::RowError;
+use crate::position::NO_TIMELINE;
 use crate::problem::Problem;
 use crate::time::Timestamp;
 
@@ -22,8 +23,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn check(&self, zone: Option<&TimeZone>, event: &Event<'_>, seen_at: Timestamp) -> Result<(), RowError> {
-        // A value that is no valid time schedules nothing. A poller parks its rows with `infinity`.
-        let Ok(Some(due_ms)) = self.column.timestamp_ms(zone, event) else { return Ok(()) };
+        let Some(due_ms) = self.due_ms(zone, event) else { return Ok(()) };
         let now = event.commit_time.max(seen_at).max(self.described_at.unwrap_or(seen_at));
         if due_ms.saturating_sub(now.unix_millis()) <= TOLERANCE_MS {
             return Ok(());
@@ -34,5 +34,14 @@ impl Schedule {
             .cause("only poll mode can wait for that time")
             .hint("replay the event then, or drop it");
         Err(RowError::new(failure))
+    }
+
+    /// A writer's `infinity` means "until further notice". In a row that is read from its table, a poller may have set it
+    /// to park the row. Any other value that is no valid time schedules nothing.
+    fn due_ms(&self, zone: Option<&TimeZone>, event: &Event<'_>) -> Option<i64> {
+        if self.column.text(event).ok()?? == b"infinity" {
+            return (event.identity.timeline != NO_TIMELINE).then_some(i64::MAX);
+        }
+        self.column.timestamp_ms(zone, event).ok()?
     }
 }

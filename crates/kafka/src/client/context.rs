@@ -26,7 +26,7 @@ use crate::client::inbox::{DeliveryError, Inbox, Report, Tag, Written};
 use crate::client::raw;
 use crate::client::throttle::Throttle;
 use crate::client::token::Token;
-use crate::settings::Settings;
+use crate::settings::{Cluster, Settings};
 
 /// The next steps for a cluster that has never answered, and for an advertised address that does not.
 pub(crate) const NEVER_ANSWERED: &str = "start Kafka, or correct bootstrap.servers and security.protocol";
@@ -50,6 +50,7 @@ pub(crate) struct Context {
     is_quiet: bool,
     /// Whether the client belongs to a pool, and is not its first.
     is_extra: bool,
+    cluster: Arc<Cluster>,
     shared: Arc<Shared>,
     /// The last event was a success, so the delivery callback can skip the lock.
     is_healthy: AtomicBool,
@@ -99,7 +100,7 @@ struct Connectivity {
 
 impl Context {
     pub(crate) fn new(settings: &Settings) -> Self {
-        Self { servers: settings.servers_argument(), ..Self::default() }
+        Self { servers: settings.servers_argument(), cluster: Arc::clone(settings.cluster()), ..Self::default() }
     }
 
     pub(crate) fn quiet(settings: &Settings) -> Self {
@@ -112,6 +113,7 @@ impl Context {
         let Connectivity { has_connected, has_delivered, .. } = *self.connectivity();
         Self {
             servers: self.servers.clone(),
+            cluster: Arc::clone(&self.cluster),
             connectivity: Mutex::new(Connectivity { has_connected, has_delivered, ..Connectivity::default() }),
             ..Self::default()
         }
@@ -451,6 +453,10 @@ impl ClientContext for Context {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         if matches!(facility, "ADDPARTS" | "TXNERR") {
             self.connectivity().abort_reason.get_or_insert_with(|| without_thread(text).to_owned());
+        }
+        // The handler of metadata responses logs this if the ID differs from the last one.
+        if facility == "CLUSTERID" && matches!(level, RDKafkaLogLevel::Warning) {
+            self.cluster.note_change();
         }
         // `rd_kafka_idemp_set_state` logs this line.
         if facility == "IDEMPSTATE" && text.ends_with("-> Assigned") {

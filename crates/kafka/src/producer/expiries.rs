@@ -1,4 +1,4 @@
-//! Looks up in the background when each topic deletes its records.
+//! Looks up in the background from which age each topic deletes or rejects a record.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -17,15 +17,16 @@ const REUSE_FOR: Duration = Duration::from_mins(1);
 /// The same for a lookup that has not found the topic.
 const REUSE_UNSEEN_FOR: Duration = Duration::from_secs(1);
 
-/// When a topic deletes records.
+/// Kafka's default, which is assumed for a topic whose settings are unknown.
+const USUAL_RETENTION: Duration = Duration::from_hours(7 * 24);
+
+/// What a topic does with an old record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expiry {
-    /// When their timestamps are this old.
-    After(Duration),
-    /// Never because of the timestamps that walpost sets.
-    Never,
+    /// The ages from which it deletes a record, and from which it rejects one.
+    Known { retention: Option<Duration>, age_limit: Option<Duration> },
     /// The brokers withhold the topic's settings.
-    Unknown,
+    Hidden,
     /// The topic does not exist yet, or no broker has answered.
     Unseen,
 }
@@ -37,18 +38,30 @@ impl Expiry {
             Err(Code::UnknownTopicOrPartition | Code::OperationTimedOut | Code::BrokerTransportFailure) => {
                 return Self::Unseen;
             }
-            Err(_) => return Self::Unknown,
+            Err(_) => return Self::Hidden,
         };
-        let is_compact_only = settings.get("cleanup.policy").is_some_and(|policy| !policy.contains("delete"));
-        let uses_broker_time = settings.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime");
-        if is_compact_only || uses_broker_time {
-            return Self::Never;
+        if settings.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime") {
+            return Self::Known { retention: None, age_limit: None };
         }
-        match settings.get("retention.ms").and_then(|millis| millis.parse::<i64>().ok()).map(u64::try_from) {
-            Some(Ok(millis)) => Self::After(Duration::from_millis(millis)),
-            // -1 means no limit.
-            Some(Err(_)) => Self::Never,
-            None => Self::Unknown,
+        let deletes = settings.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
+        if deletes && !settings.contains_key("retention.ms") {
+            return Self::Hidden;
+        }
+        // -1 means no limit.
+        let duration = |name| settings.get(name)?.parse().ok().map(Duration::from_millis);
+        // Before Kafka 3.6, one setting limited both old and future timestamps.
+        let limits = ["message.timestamp.before.max.ms", "message.timestamp.difference.max.ms"];
+        Self::Known {
+            retention: duration("retention.ms").filter(|_| deletes),
+            age_limit: limits.into_iter().filter_map(duration).min(),
+        }
+    }
+
+    /// Returns the age from which the topic deletes or rejects a record, or is assumed to.
+    pub(super) fn lifetime(self) -> Option<Duration> {
+        match self {
+            Self::Known { retention, age_limit } => retention.into_iter().chain(age_limit).min(),
+            Self::Hidden | Self::Unseen => Some(USUAL_RETENTION),
         }
     }
 }
@@ -121,7 +134,7 @@ fn look_up(client: &Client, topics: Vec<Arc<str>>) -> Vec<(Arc<str>, Expiry)> {
     let mut answers = Vec::new();
     for topic in topics {
         let expiry = match &described {
-            Ok(described) => described.get(&*topic).map_or(Expiry::Unknown, Expiry::of),
+            Ok(described) => described.get(&*topic).map_or(Expiry::Hidden, Expiry::of),
             Err(code) => Expiry::of(&Err(*code)),
         };
         answers.push((topic, expiry));
@@ -134,20 +147,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_deletion_by_record_time_is_an_expiry() {
+    fn lifetime_ends_when_the_topic_deletes_or_rejects_a_record() {
         let hour = ("retention.ms", "3600000");
-        for (settings, expected) in [
-            (&[hour][..], Expiry::After(Duration::from_hours(1))),
-            (&[hour, ("cleanup.policy", "compact,delete")], Expiry::After(Duration::from_hours(1))),
-            (&[hour, ("cleanup.policy", "compact")], Expiry::Never),
-            (&[hour, ("message.timestamp.type", "LogAppendTime")], Expiry::Never),
-            (&[("retention.ms", "-1")], Expiry::Never),
-            (&[], Expiry::Unknown),
+        let limit = ("message.timestamp.before.max.ms", "60000");
+        for (settings, minutes) in [
+            (&[hour][..], Some(60)),
+            (&[hour, ("cleanup.policy", "compact,delete")], Some(60)),
+            (&[hour, ("cleanup.policy", "compact")], None),
+            (&[hour, limit], Some(1)),
+            (&[("cleanup.policy", "compact"), ("message.timestamp.difference.max.ms", "60000")], Some(1)),
+            (&[hour, limit, ("message.timestamp.type", "LogAppendTime")], None),
+            (&[("retention.ms", "-1")], None),
+            (&[], Some(7 * 24 * 60)),
         ] {
             let described = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-            assert_eq!(Expiry::of(&Ok(described)), expected, "{settings:?}");
+            assert_eq!(Expiry::of(&Ok(described)).lifetime(), minutes.map(Duration::from_mins), "{settings:?}");
         }
-        assert_eq!(Expiry::of(&Err(Code::TopicAuthorizationFailed)), Expiry::Unknown);
+        assert_eq!(Expiry::of(&Err(Code::TopicAuthorizationFailed)), Expiry::Hidden);
         assert_eq!(Expiry::of(&Err(Code::OperationTimedOut)), Expiry::Unseen);
     }
 }

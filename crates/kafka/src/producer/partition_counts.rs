@@ -267,7 +267,9 @@ fn look_up(
     topics: Vec<Topic>,
     answers: &UnboundedSender<Lookup>,
 ) {
-    for Topic { index, name: topic, is_needed, .. } in topics {
+    for Topic { index, name: topic, is_needed, count: known_count, .. } in topics {
+        // Later, records can be on their way to the topic.
+        let is_first = known_count.is_none();
         let found = match (fetch_partitions(client, &topic), creator) {
             (Err(Code::UnknownTopicOrPartition), Some(settings))
                 if is_needed && topic_creation::create(settings, &topic) =>
@@ -277,6 +279,12 @@ fn look_up(
             (found, _) => found,
         };
         let found = found.and_then(|first| settle(keys, &topic, first, || fetch_partitions(client, &topic)));
+        if let Ok(Partitions { count, .. }) = found
+            && let Some(for_keys) = keys.for_keys(&topic).filter(|for_keys| is_first && *for_keys < count)
+            && was_never_written(client, &topic, for_keys)
+        {
+            keys.replace(&topic, count);
+        }
         if answers.send((index, found)).is_err() {
             return;
         }
@@ -297,8 +305,15 @@ fn settle(
         std::thread::sleep(LOWER_COUNT_PAUSE);
         found = fetch()?;
     }
-    keys.lower(topic, found.count);
+    keys.replace(topic, found.count);
     Ok(found)
+}
+
+/// Returns whether the first partitions of a topic have never had a record, so that no key can overtake one. Offsets
+/// begin again only if a topic is recreated.
+fn was_never_written(client: &Client, topic: &str, partitions: usize) -> bool {
+    let is_new = |partition| client.client().fetch_watermarks(topic, partition, TIMEOUT).is_ok_and(|(_, end)| end == 0);
+    (0..).take(partitions).all(is_new)
 }
 
 /// Polls for a new topic, because Kafka does not signal when all brokers have learned of it.

@@ -1,8 +1,9 @@
 //! Keeps a topic's retention from deleting an old record on arrival.
 //!
 //! Kafka deletes a log segment once its newest timestamp is older than `retention.ms`. A record from a backlog, a
-//! backfill or the DLQ could therefore be deleted minutes after it was written. So a record that has used up half of the
-//! retention gets the time of sending, and its own time in a header. One that must keep its time causes a warning.
+//! backfill or the DLQ could therefore be deleted minutes after it was written. A topic can also reject old timestamps.
+//! So a record that has used up half of either time gets the time of sending, and its own time in a header. One that grows
+//! old inside the producer causes a warning.
 //!
 //! A fresh record costs one comparison. Only an old one makes the producer read the topic's settings.
 
@@ -27,7 +28,7 @@ use crate::client::classify::now_ms;
 use crate::client::inbox::Slot;
 use crate::client::message::{Message, TIMESTAMP_HEADER};
 use crate::client::topic_configs::alter_command;
-use crate::settings::{Redating, Settings};
+use crate::settings::Settings;
 
 /// A record is fresh up to this age.
 const FRESH: Duration = Duration::from_secs(5);
@@ -35,25 +36,17 @@ const FRESH: Duration = Duration::from_secs(5);
 /// From this age on, a record waits until its topic's retention is read. Brokers apply it only every five minutes.
 const WAIT_FROM: Duration = Duration::from_mins(1);
 
-/// Kafka's default, which is assumed for a topic that no broker has described yet. The record may still reach it.
-const USUAL_RETENTION: Duration = Duration::from_hours(7 * 24);
-
-/// If the retention is unknown, records from this age on cause a warning. Few topics keep records for less.
-const OLD_IF_UNKNOWN: Duration = Duration::from_hours(1);
-
 /// The shortest time between two warnings about one topic.
 const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 
 impl Producer {
-    /// Gives a message the current time if its topic would delete it early.
+    /// Gives a message the current time if its topic would delete it early, or reject it.
     ///
     /// # Errors
     /// [`Refusal::Full`] until a lookup has ended.
     pub(super) fn redate(&mut self, topic: usize, message: &mut Message) -> Result<(), Refusal> {
-        match self.settings.redating() {
-            Redating::Never => return Ok(()),
-            Redating::UnlessDatedByRow if message.is_dated_by_row => return Ok(()),
-            Redating::UnlessDatedByRow | Redating::Always => {}
+        if !self.settings.redates() {
+            return Ok(());
         }
         let now_ms = now_ms();
         let Some(age) = age_unless_fresh(message.timestamp_ms, now_ms) else { return Ok(()) };
@@ -85,20 +78,13 @@ fn age_unless_fresh(timestamp_ms: i64, now_ms: i64) -> Option<Duration> {
 }
 
 fn needs_new_time(expiry: Expiry, age: Duration) -> bool {
-    match expiry {
-        Expiry::After(retention) => age > retention / 2,
-        Expiry::Unseen => age > USUAL_RETENTION / 2,
-        Expiry::Never | Expiry::Unknown => false,
-    }
+    expiry.lifetime().is_some_and(|lifetime| age > lifetime / 2)
 }
 
-/// Returns whether a record of this age has at most a tenth of the retention left, or may have.
-fn needs_warning(expiry: Expiry, age: Duration) -> bool {
-    match expiry {
-        Expiry::After(retention) => age >= retention - retention / 10,
-        Expiry::Never => false,
-        Expiry::Unknown | Expiry::Unseen => age >= OLD_IF_UNKNOWN,
-    }
+/// Returns the topic's retention, if a record of this age has at most a tenth of it left.
+fn nearly_over(expiry: Expiry, age: Duration) -> Option<Duration> {
+    let Expiry::Known { retention, .. } = expiry else { return None };
+    retention.filter(|retention| age >= *retention - *retention / 10)
 }
 
 /// Compares the age of acknowledged batches with the retention of their topics.
@@ -168,37 +154,27 @@ impl RetentionWatch {
     }
 
     fn warn_if_needed(&mut self, settings: &Settings, topic: Arc<str>, age: Duration, expiry: Expiry) {
-        if needs_warning(expiry, age) && self.warned_at.get(&topic).is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            warn(settings, &topic, age, expiry);
+        if let Some(retention) = nearly_over(expiry, age)
+            && self.warned_at.get(&topic).is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+        {
+            warn(settings, &topic, age, retention);
             self.warned_at.insert(topic, Instant::now());
         }
     }
 }
 
-fn warn(settings: &Settings, topic: &str, age: Duration, expiry: Expiry) {
+fn warn(settings: &Settings, topic: &str, age: Duration, retention: Duration) {
     let age_ms = age.as_millis();
     let subject = Subject::topic(topic);
     let remedy = Hint::new("raise retention.ms, or make the topic use the broker's clock: ")
         .shell(alter_command(settings, topic, "message.timestamp.type=LogAppendTime"))
         .text(". Records that Kafka has already deleted must be published again");
-    let finding = if let Expiry::After(retention) = expiry {
-        let message = format!(
-            "the topic has retention.ms = {}, and received records whose timestamps are {age_ms} ms old, so Kafka \
-                 may delete them before consumers read them",
-            retention.as_millis()
-        );
-        Finding::warning(codes::RECORDS_EXPIRING, subject, message, remedy)
-    } else {
-        let message = format!(
-            "the topic received records whose timestamps are {age_ms} ms old, and walpost cannot read its \
-                 retention.ms"
-        );
-        let hint = Hint::new(
-            "grant DescribeConfigs on the topic. If retention.ms is shorter, Kafka may delete the records before \
-                 consumers read them, so ",
-        );
-        Finding::warning(codes::TOPIC_RETENTION_UNKNOWN, subject, message, hint.append(remedy))
-    };
+    let message = format!(
+        "the topic has retention.ms = {}, and received records whose timestamps are {age_ms} ms old, so Kafka may delete \
+         them before consumers read them",
+        retention.as_millis()
+    );
+    let finding = Finding::warning(codes::RECORDS_EXPIRING, subject, message, remedy);
     raise!(finding, Lifetime::HOUR, topic, age_ms);
 }
 
@@ -208,19 +184,23 @@ mod tests {
 
     #[test]
     fn new_time_comes_at_half_of_the_retention_and_the_warning_near_its_end() {
-        let hour = Expiry::After(Duration::from_hours(1));
+        let hour = Expiry::Known { retention: Some(Duration::from_hours(1)), age_limit: None };
         for (expiry, minutes, expected) in [
             (hour, 30, (false, false)),
             (hour, 31, (true, false)),
             (hour, 54, (true, true)),
-            (Expiry::Never, 100_000, (false, false)),
-            (Expiry::Unknown, 59, (false, false)),
-            (Expiry::Unknown, 100_000, (false, true)),
-            (Expiry::Unseen, 59, (false, false)),
-            (Expiry::Unseen, 100_000, (true, true)),
+            (Expiry::Known { retention: None, age_limit: None }, 100_000, (false, false)),
+            (Expiry::Known { retention: None, age_limit: Some(Duration::from_hours(1)) }, 59, (true, false)),
+            (Expiry::Hidden, 59, (false, false)),
+            (Expiry::Hidden, 100_000, (true, false)),
+            (Expiry::Unseen, 100_000, (true, false)),
         ] {
             let age = Duration::from_mins(minutes);
-            assert_eq!((needs_new_time(expiry, age), needs_warning(expiry, age)), expected, "{expiry:?} {minutes}");
+            assert_eq!(
+                (needs_new_time(expiry, age), nearly_over(expiry, age).is_some()),
+                expected,
+                "{expiry:?} {minutes}"
+            );
         }
     }
 

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Learned {
-    /// The answer to the one request for the cluster's ID.
-    pub(super) cluster_id: Arc<OnceLock<Option<String>>>,
+    pub(super) cluster: Arc<Cluster>,
     pub(super) key_partitions: Arc<KeyPartitions>,
 }
 
@@ -20,10 +19,59 @@ impl PartialEq for Learned {
 
 impl Eq for Learned {}
 
+/// What is known about the ID of the cluster.
+#[derive(Debug, Default)]
+pub struct Cluster(Mutex<ClusterState>);
+
+#[derive(Debug, Default)]
+struct ClusterState {
+    was_asked: bool,
+    id: Option<String>,
+    has_changed: bool,
+}
+
+impl Cluster {
+    /// Returns the ID that the brokers last gave when they were asked.
+    #[must_use]
+    pub fn id(&self) -> Option<String> {
+        self.state().id.clone()
+    }
+
+    /// Returns whether they were asked, even if none answered.
+    #[must_use]
+    pub fn was_asked(&self) -> bool {
+        self.state().was_asked
+    }
+
+    /// Returns whether a client has seen another ID since the last answer.
+    #[must_use]
+    pub fn has_changed(&self) -> bool {
+        self.state().has_changed
+    }
+
+    /// Records an answer. `None` means that there was none, and leaves an earlier one.
+    pub fn set_answer(&self, id: Option<&str>) {
+        let mut state = self.state();
+        state.was_asked = true;
+        if let Some(id) = id {
+            state.id = Some(id.to_owned());
+            state.has_changed = false;
+        }
+    }
+
+    pub(crate) fn note_change(&self) {
+        self.state().has_changed = true;
+    }
+
+    fn state(&self) -> MutexGuard<'_, ClusterState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// The number of partitions over which the producer spreads each topic's keys.
 ///
 /// Another number would move keys, and a consumer could then read a key's new events before its old ones. So the
-/// producer never raises the number by itself. It lowers it only for a topic that was recreated.
+/// producer changes the number by itself only for a topic that was recreated.
 #[derive(Debug, Default)]
 pub struct KeyPartitions {
     topics: Mutex<BTreeMap<String, TopicCounts>>,
@@ -68,10 +116,10 @@ impl KeyPartitions {
         self.topics().entry(topic.to_owned()).or_insert(first).seen = Some(count);
     }
 
-    /// Lets the keys of a recreated topic use its lower count.
-    pub(crate) fn lower(&self, topic: &str, count: usize) {
+    /// Lets the keys of a recreated topic use its count.
+    pub(crate) fn replace(&self, topic: &str, count: usize) {
         if let Some(known) = self.topics().get_mut(topic) {
-            known.for_keys = known.for_keys.min(count);
+            known.for_keys = count;
         }
     }
 

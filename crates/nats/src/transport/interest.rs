@@ -31,11 +31,39 @@ async fn missing_consumer(session: &Session, stream: &str, info: &Value, filter:
         return None;
     }
     // A user who may not list the consumers knows only their number.
-    if info["state"]["consumer_count"] != 0 && may_match(&session.consumers(stream).await.ok()?, filter) {
+    let stored = stored_subjects(&info["config"]["subject_transform"], filter);
+    if info["state"]["consumer_count"] != 0 && may_match(&session.consumers(stream).await.ok()?, &stored) {
+        return None;
+    }
+    if session.streams().await.is_ok_and(|page| is_copied(&page, stream)) {
         return None;
     }
     let what = format!("the stream {stream} has the retention interest, and no consumer for {filter}");
     Some(SendError::unsubscribed("nats", &what, "add a durable consumer"))
+}
+
+/// Returns a filter for the subjects under which the stream stores these. Consumers see a message after the transform.
+fn stored_subjects(transform: &Value, filter: &str) -> String {
+    let source = transform["src"].as_str().filter(|source| !source.is_empty()).unwrap_or(">");
+    let Some(destination) = transform["dest"].as_str().filter(|_| overlap(source, filter)) else {
+        return filter.to_owned();
+    };
+    // A function such as `{{split(1,-)}}` can yield any number of tokens, so only the tokens before it are certain.
+    let fixed = destination.split('.').take_while(|token| !token.contains(['{', '$', '>']));
+    let fixed = Vec::from_iter(fixed).join(".");
+    match fixed.as_str() {
+        "" => ">".to_owned(),
+        all if all == destination => fixed,
+        start => format!("{start}.>"),
+    }
+}
+
+/// Returns whether another stream has this one as its source or mirrors it. The server does not list that consumer.
+fn is_copied(page: &Value, stream: &str) -> bool {
+    page["streams"].as_array().into_iter().flatten().any(|other| {
+        let sources = other["config"]["sources"].as_array().into_iter().flatten();
+        sources.chain([&other["config"]["mirror"]]).any(|source| source["name"] == stream)
+    })
 }
 
 fn may_match(page: &Value, filter: &str) -> bool {
@@ -70,6 +98,26 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn consumers_are_compared_with_the_transformed_subject() {
+        for (transform, expected) in [
+            (json!(null), "shop.order"),
+            (json!({"src": "other.*", "dest": "moved.$1"}), "shop.order"),
+            (json!({"src": "shop.*", "dest": "shard.{{partition(2,1)}}.{{wildcard(1)}}"}), "shard.>"),
+            (json!({"src": "shop.order", "dest": "v2.order"}), "v2.order"),
+            (json!({"dest": "{{wildcard(1)}}"}), ">"),
+        ] {
+            assert_eq!(stored_subjects(&transform, "shop.order"), expected, "{transform}");
+        }
+    }
+
+    #[test]
+    fn a_source_or_a_mirror_consumes_its_stream() {
+        let page =
+            json!({"streams": [{"config": {"sources": [{"name": "A"}]}}, {"config": {"mirror": {"name": "B"}}}]});
+        assert_eq!(["A", "B", "C"].map(|stream| is_copied(&page, stream)), [true, true, false]);
+    }
 
     #[test]
     fn consumer_counts_unless_its_filters_exclude_the_subject() {

@@ -128,6 +128,11 @@ impl Session {
         self.api(&format!("STREAM.INFO.{name}"), &json!({})).await
     }
 
+    /// Returns the first page of the account's streams.
+    pub(super) async fn streams(&self) -> Result<Value, SendError> {
+        self.api("STREAM.LIST", &json!({})).await
+    }
+
     /// Returns the first page of a stream's consumers.
     pub(super) async fn consumers(&self, stream: &str) -> Result<Value, SendError> {
         self.api(&format!("CONSUMER.LIST.{stream}"), &json!({})).await

@@ -28,7 +28,7 @@ pub struct Destination {
     pub place: String,
     /// A hash of what selects the receiver beyond the address, such as a webhook's path.
     pub path: Option<String>,
-    /// The ID of the Kafka cluster.
+    /// The ID of the Kafka cluster, or the replication ID of Redis.
     pub cluster: Option<String>,
 }
 

@@ -190,8 +190,10 @@ impl OutboxRecords<'_> {
 /// Returns the statement that records these outboxes, unless they have a record. It must follow their addition to the
 /// publication, in the same transaction. If the relay has streamed without a table, the rows in it count as skipped.
 /// A migration runs without walpost, so this SQL repeats that rule of the plan.
+///
+/// The statement fails if a table in `must_be_empty` joins a relay that has started, and has rows.
 #[must_use]
-pub(crate) fn record_sql(relay: &str, slot: &SlotName, outboxes: &[Outbox]) -> String {
+pub(crate) fn record_sql(relay: &str, slot: &SlotName, outboxes: &[Outbox], must_be_empty: &[TableName]) -> String {
     let rows: Vec<String> = outboxes.iter().filter(|outbox| outbox.input() != Input::Messages).map(values_of).collect();
     let variables = format!(
         "    own_source text := {};
@@ -212,7 +214,7 @@ FOR outbox IN SELECT * FROM (VALUES
 ) AS outboxes (member, relation, fields) WHERE known -> member IS NULL LOOP
     membership := (SELECT max(oid) FROM pg_publication_rel WHERE has_slot AND prrelid = outbox.relation AND age(xmin) <= 0);
     IF membership IS NOT NULL THEN
-        EXECUTE format('SELECT EXISTS (TABLE %s)', outbox.relation) INTO has_rows;
+        EXECUTE format('SELECT EXISTS (TABLE %s)', outbox.relation) INTO has_rows;{}
         other_outboxes := ARRAY(SELECT prrelid FROM pg_publication_rel
                                 WHERE prpubid = (SELECT prpubid FROM pg_publication_rel WHERE oid = membership));
     ELSE
@@ -247,9 +249,27 @@ EXCEPTION WHEN insufficient_privilege THEN
     RAISE WARNING '[support_table_missing] cannot record the outboxes (%), so a relay whose file lacks one skips \
          its rows', SQLERRM",
         rows.join(",\n    "),
+        refuse_rows(must_be_empty),
         quote_literal(relay)
     );
     do_block(&variables, &statements)
+}
+
+/// The relay would publish the later events of those rows' keys without them.
+fn refuse_rows(tables: &[TableName]) -> String {
+    if tables.is_empty() {
+        return String::new();
+    }
+    let members = Vec::from_iter(tables.iter().map(|table| quote_literal(&member_name(table)))).join(", ");
+    format!(
+        "
+        IF has_rows AND outbox.member IN ({members})
+            AND EXISTS (SELECT FROM walpost.publisher WHERE source = own_source AND format_version > 0) THEN
+            RAISE USING MESSAGE = concat('[rows_before_slot] ', outbox.relation, ' has rows that the stream will lack'),
+                HINT = 'First run walpost init, which asks whether to send them. Or give the table an [outbox.backfill], '
+                    'and generate the migration again.';
+        END IF;"
+    )
 }
 
 fn values_of(outbox: &Outbox) -> String {

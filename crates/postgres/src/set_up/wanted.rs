@@ -115,6 +115,8 @@ pub struct Records {
     pub relay: String,
     /// All its outboxes, including patterns.
     pub outboxes: Vec<Outbox>,
+    /// Those for which the file has a backfill.
+    pub backfilled: Vec<TableName>,
 }
 
 /// The source of poll mode.
@@ -139,6 +141,8 @@ pub struct WantedEnqueue {
     pub schedule: String,
     /// Whether the operator has asked for it. Otherwise only a new table gets it, if that is possible.
     pub is_required: bool,
+    /// Whether an existing one is from the other mode, and is replaced if the role owns it.
+    pub is_outdated: bool,
 }
 
 impl Wanted {

@@ -172,7 +172,7 @@ impl FillTable {
 
     /// Looks up the serial column.
     pub async fn find_serial(&mut self, session: &Session) -> Result<Option<Serial>, Error> {
-        let Some(serial) = super::reader::serial_column(session, &self.table).await? else { return Ok(None) };
+        let Some(serial) = super::reader::serial_column(session, self.table.id).await? else { return Ok(None) };
         self.columns.serial = Some(serial.name);
         Ok(Some(if serial.is_cached { Serial::Cached } else { Serial::Ordered }))
     }

@@ -172,10 +172,10 @@ impl Ordered {
         let serial;
         if !session.is_stateless() {
             begin(&session, table, None).await?;
-            serial = serial_column(&session, table).await?;
+            serial = serial_column(&session, table.id).await?;
         } else {
             // A stateless session runs each query in a transaction of its own.
-            serial = serial_column(&session, table).await?;
+            serial = serial_column(&session, table.id).await?;
             begin(&session, table, None).await?;
         }
         let serial = serial.map(|serial| serial.name);

@@ -15,10 +15,12 @@ use walpost_core::time::Timestamp;
 use super::held::HeldCursor;
 use super::ordered::Grouping;
 use super::{Table, Time, encoded};
+use crate::catalog_sql::oid_of;
 use crate::client::error::{Error, Phase};
 use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::long_reads;
 use crate::client::sql::{Session, field};
+use walpost_core::table::TableName;
 
 /// The timeout for locking the table.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -168,7 +170,7 @@ pub(super) struct Serial {
 ///
 /// `now()` gives all rows of a transaction the same time, and an update changes a row's `cmin` and `ctid`. Only such a
 /// column still shows the order of the inserts. Poll mode's own one goes first, because it has the order of the commits.
-pub(super) async fn serial_column(session: &Session, table: &Table) -> Result<Option<Serial>, Error> {
+pub(super) async fn serial_column(session: &Session, table_id: u32) -> Result<Option<Serial>, Error> {
     // The column either owns its sequence, or its default uses one.
     const SERIAL: &str = "
 SELECT a.attname::text AS name, s.seqcache > 1 AS is_cached
@@ -182,9 +184,16 @@ JOIN pg_sequence s ON s.seqrelid = used.sequence
 JOIN pg_attribute a ON a.attrelid = $1 AND a.attnum = used.column_number
 WHERE s.seqincrement > 0 AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
 ORDER BY a.attname <> 'walpost_id', a.attnum LIMIT 1";
-    let rows = session.query_prepared(SERIAL, &[&table.id]).await?;
+    let rows = session.query_prepared(SERIAL, &[&table_id]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     Ok(Some(Serial { name: field(row, "name")?, is_cached: field(row, "is_cached")? }))
+}
+
+/// Returns a table's serial column, unless its sequence is cached and so has no order across sessions.
+pub async fn ordering_serial(session: &Session, table: &TableName) -> Result<Option<String>, Error> {
+    let id: Option<u32> = session.query_value(&format!("SELECT {}", oid_of(table)), &[]).await?;
+    let serial = serial_column(session, id.unwrap_or_default()).await?;
+    Ok(serial.filter(|serial| !serial.is_cached).map(|serial| serial.name))
 }
 
 /// Splits the time and the statement number off a line. Each COPY message is one line.

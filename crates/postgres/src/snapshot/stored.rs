@@ -145,8 +145,7 @@ impl RowQuery {
 
     /// Returns the table's serial column, unless its sequence is cached and so has no order across sessions.
     pub async fn serial_column(&self, session: &Session) -> Result<Option<String>, Error> {
-        let serial = reader::serial_column(session, &self.table).await?;
-        Ok(serial.filter(|serial| !serial.is_cached).map(|serial| serial.name))
+        reader::ordering_serial(session, &self.table.name).await
     }
 
     /// Describes the transactions that wrote the selected rows.

@@ -56,6 +56,11 @@ fn server_error(node: &Node, code: &str, details: &str) -> Failure {
             ErrorKind::Denied,
             "use Redis 7.2 or later with appendonly yes, or accept the risk with sink.redis.fsync = false",
         ),
+        "ERR" if details.starts_with("unknown command") && details.to_uppercase().contains("WAIT") => (
+            ErrorKind::Denied,
+            "the service cannot wait for its replicas. If it replicates each write itself, or you accept the risk, set \
+             sink.redis.replicas = 0",
+        ),
         "ERR" if details.starts_with("unknown command") => (ErrorKind::Denied, "use Redis 7.0 or later with scripting"),
         "ERR" if details.starts_with("DB index") || details.starts_with("SELECT") => {
             (ErrorKind::Denied, "correct or remove the database's number in the URL's path")

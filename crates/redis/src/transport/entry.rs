@@ -16,6 +16,12 @@ pub(super) fn validate(message: &Message) -> Result<(), SendError> {
     Ok(())
 }
 
+/// Returns the most arguments that [`write`] adds for a message.
+pub(super) fn arguments(message: &Message) -> usize {
+    const OWN_FIELDS: usize = 4;
+    2 + 2 * (OWN_FIELDS + message.record.headers.len())
+}
+
 /// Adds the arguments that `append.lua` takes for a valid message.
 pub(super) fn write(message: &Message, deduplicates: bool, script: &mut Cmd) {
     let record = &*message.record;

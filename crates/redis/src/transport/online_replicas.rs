@@ -53,9 +53,13 @@ pub(super) async fn count(link: &Link) -> Result<usize, SendError> {
 /// Returns how many replicas count, given the reply to `INFO`. `check` warns if the user may not run that.
 pub(super) fn count_in(link: &Link, info: Value) -> usize {
     let info: String = reply(&link.node, info).unwrap_or_default();
-    // Such a line starts with `slave0:ip=HOST,port=PORT,state=online,`.
-    let online = info.lines().filter(|line| line.starts_with("slave") && line.contains(",state=online,")).count();
-    link.options.online.update(&link.node, online, Instant::now())
+    link.options.online.update(&link.node, info.lines().filter(|line| is_following(line)).count(), Instant::now())
+}
+
+/// Returns whether a line of `INFO` describes a replica that has acknowledged something. A primary calls a replica online
+/// as soon as it has sent the snapshot, but the replica answers nothing until it has loaded that.
+fn is_following(line: &str) -> bool {
+    line.starts_with("slave") && line.contains(",state=online,") && !line.contains(",offset=0,")
 }
 
 /// Fails unless this many replicas have all writes of the connection within the time limit.
@@ -77,6 +81,13 @@ pub(super) async fn wait(link: &Link, needed: usize, limit: Duration) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replica_counts_once_it_has_acknowledged_something() {
+        assert!(is_following("slave0:ip=10.0.0.2,port=6379,state=online,offset=1400,lag=0"));
+        assert!(!is_following("slave1:ip=10.0.0.3,port=6379,state=online,offset=0,lag=31"));
+        assert!(!is_following("slave1:ip=10.0.0.3,port=6379,state=wait_bgsave,offset=0,lag=0"));
+    }
 
     #[test]
     fn each_vanished_replica_counts_for_the_grace_period_and_only_for_its_primary() {

@@ -25,6 +25,9 @@ const MAX_STREAMS: usize = 10_000;
 pub(super) const SCRIPT_ENTRIES: usize = 500;
 const SCRIPT_BYTES: usize = 256 << 10;
 
+/// The arguments for entries in one script. ElastiCache Serverless takes 3,999 in a request.
+pub(super) const SCRIPT_ARGUMENTS: usize = 3990;
+
 /// The relay prepares one batch while the server runs the other. They have different keys, so they need no order.
 const OPEN_BATCHES: usize = 2;
 
@@ -178,16 +181,17 @@ async fn next_batch(queue: &Mutex<mpsc::UnboundedReceiver<Job>>) -> Option<Vec<J
 fn into_scripts(mut jobs: Vec<Job>) -> Vec<Vec<Job>> {
     jobs.sort_by(|one, other| one.stream().cmp(&other.stream()));
     let mut scripts: Vec<Vec<Job>> = Vec::new();
-    let mut entries = 0;
+    let mut arguments = 0;
     let mut bytes = 0;
     for job in jobs {
-        entries += job.run.len();
+        let own_arguments: usize = job.run.iter().map(entry::arguments).sum();
+        arguments += own_arguments;
         bytes += job.bytes;
-        let fits = entries <= SCRIPT_ENTRIES && bytes <= SCRIPT_BYTES;
+        let fits = arguments <= SCRIPT_ARGUMENTS && bytes <= SCRIPT_BYTES;
         if let Some(script) = scripts.last_mut().filter(|script| fits && script[0].stream() == job.stream()) {
             script.push(job);
         } else {
-            entries = job.run.len();
+            arguments = own_arguments;
             bytes = job.bytes;
             scripts.push(vec![job]);
         }

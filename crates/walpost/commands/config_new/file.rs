@@ -1,5 +1,6 @@
 //! Writes the sections of the file in order.
 
+use toml_writer::ToTomlValue as _;
 use walpost_core::connect::postgres_text::Kind;
 
 use walpost_postgres::objects::outboxes::REFERENCE_COLUMNS;
@@ -13,8 +14,8 @@ use super::mapping::{Mapping, Remarks};
 use super::state::{self, State};
 use super::{NewLayout, NewSink, backfill, guess, poll, topic};
 use crate::config::time_zone;
-use crate::operations::checking::status_words::may_delay_or_cancel;
-use crate::operations::rows::tables::usual_time_column;
+use crate::operations::checking::questions;
+use crate::operations::rows::tables::{is_timestamp, usual_time_column};
 
 /// What the command line and the server ask of the file.
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
@@ -60,12 +61,12 @@ impl<'a> Outbox<'a> {
         Self { facts, library, mapping, state: state::find(facts, library), remarks }
     }
 
-    /// Returns the zone of the columns that hold local time, unless there is none or the database is on UTC.
+    /// Returns the zone of the columns that hold local time, unless there is none. It is a guess, except for a library.
     pub(super) fn zone(&self) -> Option<&str> {
         let facts = self.facts;
         let is_local = |column: &&str| facts.kind(column) == Some(Kind::Timestamp);
         let column = usual_time_column(&facts.table).filter(is_local).or(facts.columns().find(is_local))?;
-        let default_zone = facts.default_zone.as_deref()?;
+        let default_zone = facts.default_zone.as_deref().unwrap_or("UTC");
         let default = facts.description(column).and_then(|column| column.default.as_ref());
         let converts_to_utc = default.is_some_and(|default| default.to_lowercase().contains("'utc'"));
         let of_library = self.library.and_then(|library| library.time_zone.as_deref());
@@ -84,15 +85,14 @@ impl<'a> Outbox<'a> {
         self.mapping.order_by.as_deref().or(number).or(self.time_column())
     }
 
-    /// Names the columns that seem to delay or cancel a row. Poll mode asks about them with the existing rows.
-    pub(super) fn ignored_meaning(&self, request: &Request<'_>) -> Option<String> {
-        let mut columns = self.unused_columns(request);
-        columns.retain(|column| may_delay_or_cancel(column));
-        let message = format!(
-            "WAL mode publishes each row at its commit, even if {} would delay or cancel it",
-            listed(columns.clone())
-        );
-        (!request.is_polling && !columns.is_empty()).then_some(message)
+    /// Returns the columns that seem to delay or cancel a row, and to which the file gives no meaning.
+    fn doubtful_columns(&self, request: &Request<'_>) -> Vec<&str> {
+        let mut columns = questions::doubtful_columns(&self.facts.table, request.is_polling);
+        let is_status =
+            |name: &str| request.is_polling && self.state.as_ref().is_some_and(|state| state.column == name);
+        let is_read = |name: &str| self.mapping.columns().chain(self.time_column()).any(|read| read == name);
+        columns.retain(|name| !is_status(name) && !is_read(name));
+        columns
     }
 
     /// Returns the columns that the file makes walpost neither read nor write.
@@ -263,9 +263,6 @@ fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
     if !unused.is_empty() {
         draft.check(&format!("walpost does not use these columns: {}.", listed(unused)));
     }
-    if let Some(warning) = outbox.ignored_meaning(request) {
-        draft.check(&format!("{warning}."));
-    }
     for (subject, text) in &remarks.decisions {
         draft.decide(subject, text);
     }
@@ -294,6 +291,7 @@ fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
         }
     }
     zone(draft, outbox);
+    ignored_columns(draft, outbox, request);
     if !mapping.json_fields.is_empty() {
         draft.section("[outbox.json_fields]", "");
         for (name, path) in &mapping.json_fields {
@@ -306,10 +304,35 @@ fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
 fn zone(draft: &mut Draft, outbox: &Outbox<'_>) {
     let Some(name) = outbox.zone() else { return };
     let Some(zone) = time_zone::find(name) else {
-        return draft.check("the database is not on UTC. Set time_zone to the IANA name of its zone.");
+        return draft.decide("time_zone", "the database is not on UTC. Set time_zone to the IANA name of its zone.");
     };
-    draft.comment("The zone of the timestamp columns. Use \"UTC\" if the application writes UTC there.");
+    let text = "the timestamp columns have no zone. Name the one in which the application writes them.";
+    if outbox.library.is_some_and(|library| library.time_zone.is_some()) {
+        draft.comment("The library writes the timestamp columns in this zone.");
+    } else if outbox.facts.kind("next_attempt_at") == Some(Kind::Timestamp) {
+        draft.decide("time_zone", text);
+    } else {
+        draft.check(text);
+    }
     draft.key("time_zone", zone.name());
+}
+
+/// Asks about the columns that seem to delay or cancel a row, and proposes that they do not.
+fn ignored_columns(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
+    let columns = outbox.doubtful_columns(request);
+    if columns.is_empty() {
+        return;
+    }
+    let mut text = format!(
+        "with the line below, each row is published at once, even if {} would delay or cancel it.",
+        listed(columns.clone())
+    );
+    if let Some(time) = columns.iter().find(|name| is_timestamp(&outbox.facts.table, name)) {
+        let mode = if request.is_polling { "" } else { "use poll mode, and " };
+        text += &format!(" To let a row wait for its time, {mode}set next_attempt_at = {time:?} under [poll.columns].");
+    }
+    draft.decide("ignored_columns", &text);
+    draft.raw(&format!("ignored_columns = {}", columns.to_toml_value()));
 }
 
 /// Writes the options that have no plain key.

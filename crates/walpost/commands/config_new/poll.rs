@@ -67,7 +67,7 @@ pub(super) fn write(draft: &mut Draft, outbox: &Outbox<'_>, question: Option<&st
     if let Some(question) = question {
         let remedy = match outbox.state {
             Some(_) => "Confirm or correct the status below.",
-            None => "Name a column as status below, or set the published rows to 'sent' after `walpost init`.",
+            None => "Name a column as status below, or let `walpost init` ask whether to send all rows.",
         };
         draft.decide("status", &format!("{question} {remedy}"));
     }

@@ -43,11 +43,11 @@ pub(crate) async fn confirm(settings: Settings, names: &[String]) -> Outcome {
 /// Returns what was confirmed, unless the configuration has no such change.
 async fn confirm_setting(sql: &sql::Session, settings: &Settings, name: &str) -> Result<Option<Hint>, CommandError> {
     if destination::name_of_change(sql, settings).await?.as_deref() == Some(name) {
-        return Ok(confirmation::confirm_destination(sql, settings).await?);
+        return Ok(confirmation::confirm_destination(sql, settings, name).await?);
     }
     let unconfirmed = confirmation::review(sql, settings).await?.unconfirmed;
     if let Some(change) = unconfirmed.iter().find(|change| change.name == name) {
-        confirmation::store(sql, settings, change).await?;
+        confirmation::store(sql, settings, name).await?;
         return Ok(Some(Hint::new(&change.finding.what)));
     }
     if !settings.knows_sink_address() {

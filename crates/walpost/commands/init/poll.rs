@@ -15,7 +15,7 @@ use crate::operations::reconfiguring::{destination, switch};
 use crate::operations::setting_up::neighbours::Harms;
 use crate::operations::setting_up::polled::{Inspected, Polled, require_wal};
 use crate::operations::setting_up::setup::{Newness, refuse_foreign_code};
-use crate::operations::setting_up::wanted::Extras;
+use crate::operations::setting_up::wanted::{Choice, Extras};
 use crate::output;
 use crate::report::problems;
 
@@ -53,7 +53,9 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, run: Run) -> Re
             "--older-rows changes nothing, because the table is empty or its status column says which rows are sent"
         );
     }
-    steps::apply(polled, &sql, plan.steps, extras).await?;
+    // Rows that arrive in an empty table during the set-up are new.
+    let decided = Extras { older_rows: extras.older_rows.or(Some(Choice::Send)), ..extras.clone() };
+    steps::apply(polled, &sql, plan.steps, &decided).await?;
     advance_sequences(&sql, polled.settings).await?;
     let mut planned = plan.findings;
     let is_for_other_role = extras.grant_to.as_deref().is_some_and(|role| role != polled.settings.connection().user());

@@ -14,6 +14,7 @@ use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::quoted;
 use crate::operations::history::Audit;
 use crate::operations::reconfiguring::added_outboxes::{RETIRE, is_listed, records};
+use crate::operations::recovering::backfill;
 use crate::operations::recovering::continuity;
 use crate::operations::setting_up::setup::refuse_foreign_code;
 use crate::output;
@@ -43,6 +44,9 @@ pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
 pub(crate) async fn accept_gap(settings: Settings, table: TableName) -> Outcome {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     refuse_foreign_code(&sql, &settings).await?;
+    if !settings.is_polling() && backfill::cancel_request(&sql, &settings, &table).await? {
+        report!("the relay will not send the older rows of {table}");
+    }
     let gaps = if settings.is_polling() { Vec::new() } else { continuity::open_gaps(&sql, &settings).await? };
     match gaps.iter().find(|open| open.table == table) {
         Some(open) if open.is_ongoing => return Err(still_skipping(open)),

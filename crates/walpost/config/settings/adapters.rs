@@ -175,11 +175,10 @@ pub(super) fn kafka<'a>(
     Ok((settings, warnings))
 }
 
-/// Lets the producer give old records a new timestamp, except those from a timestamp column that the user has named.
+/// Sets whether the producer gives old records a new timestamp.
 #[cfg(feature = "kafka")]
-pub(super) fn with_redating(kafka: KafkaSettings, names_timestamp_column: bool) -> KafkaSettings {
-    use walpost_kafka::Redating;
-    kafka.with_redating(if names_timestamp_column { Redating::UnlessDatedByRow } else { Redating::Always })
+pub(super) fn with_redating(kafka: KafkaSettings, redates: bool) -> KafkaSettings {
+    kafka.with_redating(redates)
 }
 
 /// Cannot be called in a build without Kafka.

@@ -175,9 +175,8 @@ impl Conversion<'_> {
                 None
             }
             Some(SinkType::Kafka) => {
-                let names_timestamp_column = router_options::names_timestamp_column(file);
                 let kafka = self.kafka(sink, &file.limits).and_then(|kafka| self.topic_creation(kafka, file));
-                kafka.map(|kafka| adapters::with_redating(kafka, names_timestamp_column)).map(Sink::Kafka)
+                kafka.map(|kafka| adapters::with_redating(kafka, !sink.keep_timestamps.value)).map(Sink::Kafka)
             }
             Some(kind) if sink.kafka.is_set() || sink.topic_creation.is_set() => {
                 let reason = conflict(format!("this section does not apply to the {:?} sink", kind.word()))

@@ -74,7 +74,6 @@ impl Settings {
     }
 
     /// Returns whether this command could read all secrets of the sink.
-    #[cfg(feature = "kafka")]
     pub(crate) fn can_log_in_to_sink(&self) -> bool {
         !self.omitted.has_sink_login()
     }

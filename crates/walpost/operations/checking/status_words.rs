@@ -35,7 +35,6 @@ pub(crate) fn may_delay_or_cancel(column: &str) -> bool {
         "defer",
         "cancel",
         "expir",
-        "ttl",
         "validuntil",
         "visible",
         "available",
@@ -51,12 +50,14 @@ pub(crate) fn may_delay_or_cancel(column: &str) -> bool {
         "runat",
         "skip",
         "draft",
-        "hold",
+        "onhold",
         "disabled",
         "deleted",
     ];
     let name = plain(column);
-    PARTS.iter().any(|part| name.contains(part))
+    // These are also parts of words such as "settled" and "threshold".
+    let has_word = column.to_lowercase().split('_').any(|word| ["ttl", "hold"].contains(&word));
+    has_word || PARTS.iter().any(|part| name.contains(part))
 }
 
 fn plain(text: &str) -> String {

@@ -17,13 +17,15 @@ pub(crate) struct Change {
     pub(crate) name: String,
     /// The refusal, whose hint ends with the command that confirms the change.
     pub(crate) finding: Finding,
+    /// Whether it may turn out to be no change, once the destination answers at its new address.
+    pub(crate) is_uncertain: bool,
 }
 
 impl Change {
     /// `purpose` says what the confirmation does, as in "to abandon them".
     pub(super) fn new(name: String, finding: Finding, purpose: &str) -> Self {
         let command = Hint::new(format!("{purpose}, run: ")).walpost(format!("init --confirm {name}"));
-        Self { finding: finding.also(command), name }
+        Self { finding: finding.also(command), name, is_uncertain: false }
     }
 }
 

@@ -11,7 +11,7 @@ use walpost_postgres::own_records::destination::{note, store_note};
 
 use super::change::{Change, Review};
 use super::publisher::source;
-use super::{destination, partitions, switch};
+use super::{destination, partitions, routes, switch};
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
@@ -24,19 +24,29 @@ const CONFIRMED: &str = "confirmed_1";
 pub(crate) async fn review(sql: &sql::Session, settings: &Settings) -> Result<Review, PostgresError> {
     // Read them first, because another instance removes them after it has made the changes.
     let confirmed = confirmed(sql, settings).await?;
-    let previous = destination::previous(sql, settings).await?;
-    let has_left_kafka = destination::has_left_kafka(settings, previous.as_ref());
-    let mut review = Box::pin(switch::review(sql, settings, has_left_kafka)).await?;
-    review.unconfirmed.extend(destination::change(sql, settings, previous.as_ref()).await?);
-    review.unconfirmed.extend(partitions::change_of_setting(sql, settings).await?);
+    let mut review = all_changes(sql, settings).await?;
     review.unconfirmed.retain(|change| !confirmed.contains(&change.name));
     Ok(review)
 }
 
-/// Returns the error for a change that keeps this process from publishing.
-pub(crate) async fn refusal(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
+/// Like [`review`], as if nothing were confirmed.
+async fn all_changes(sql: &sql::Session, settings: &Settings) -> Result<Review, PostgresError> {
+    let previous = destination::previous(sql, settings).await?;
+    let has_left_kafka = destination::has_left_kafka(settings, previous.as_ref());
+    let mut review = Box::pin(switch::review(sql, settings, has_left_kafka)).await?;
+    // One confirmation covers a new destination with its topics.
+    match Box::pin(destination::change(sql, settings, previous.as_ref())).await? {
+        Some(change) => review.unconfirmed.push(change),
+        None => review.unconfirmed.extend(Box::pin(routes::change(sql, settings)).await?),
+    }
+    review.unconfirmed.extend(partitions::change_of_setting(sql, settings).await?);
+    Ok(review)
+}
+
+/// Returns a change that keeps this process from publishing.
+pub(crate) async fn obstacle(sql: &sql::Session, settings: &Settings) -> Result<Option<Change>, PostgresError> {
     destination::identify(settings).await;
-    Ok(review(sql, settings).await?.unconfirmed.into_iter().next().map(|change| change.finding))
+    Ok(review(sql, settings).await?.unconfirmed.into_iter().next())
 }
 
 /// Fails if the configuration abandons open dead letters in Kafka, and the operator has not confirmed that.
@@ -53,14 +63,17 @@ pub(crate) async fn ensure_no_abandoned_dead_letters(
     }
 }
 
-/// Records the settings of a relay that is about to publish, after the caller has checked for a [`refusal`]. Returns
-/// another refusal if the destination has changed since. `walsender` is the process that streams to the relay.
+/// Records the settings of a relay that is about to publish, after the caller has checked for an [`obstacle`]. Returns
+/// a refusal if the destination has changed since. `walsender` is the process that streams to the relay.
 pub(crate) async fn adopt(
     sql: &sql::Session,
     settings: &Settings,
     walsender: Option<u32>,
 ) -> Result<Result<(), Finding>, PostgresError> {
-    if let Err(change) = destination::adopt(sql, settings).await? {
+    let confirmed = confirmed(sql, settings).await?;
+    // An instance with the old file can reconnect until one with the new file has started.
+    let uses_confirmation = !confirmed.is_empty() && !all_changes(sql, settings).await?.unconfirmed.is_empty();
+    if let Err(change) = Box::pin(destination::adopt(sql, settings, &confirmed)).await? {
         return Ok(Err(change.finding));
     }
     for warning in Box::pin(switch::review(sql, settings, false)).await?.warnings {
@@ -72,23 +85,33 @@ pub(crate) async fn adopt(
     switch::adopt(sql, settings, walsender).await?;
     partitions::adopt(sql, settings, &counts).await?;
     relays::describe(sql, settings).await?;
-    if !confirmed(sql, settings).await?.is_empty() {
+    if uses_confirmation {
         store_note::<Vec<String>>(sql, &source(settings), CONFIRMED, None).await?;
     }
     Ok(Ok(()))
 }
 
-/// Confirms the configured destination. Returns a line that says what has changed, if anything has.
-pub(crate) async fn confirm_destination(sql: &sql::Session, settings: &Settings) -> Result<Option<Hint>, SetupError> {
+/// Confirms the change to the configured destination, which has this name. Returns a line that says what will change, if
+/// anything will.
+pub(crate) async fn confirm_destination(
+    sql: &sql::Session,
+    settings: &Settings,
+    name: &str,
+) -> Result<Option<Hint>, SetupError> {
     // Afterwards, the previous configuration could no longer replay them.
     ensure_no_abandoned_dead_letters(sql, settings).await?;
-    Ok(destination::confirm(sql, settings).await?)
+    let consequences = destination::announce(sql, settings).await?;
+    if consequences.is_some() {
+        store(sql, settings, name).await?;
+    }
+    Ok(consequences)
 }
 
-/// Stores a confirmation, which lasts until the next start.
-pub(crate) async fn store(sql: &sql::Session, settings: &Settings, change: &Change) -> Result<(), SetupError> {
+/// Stores a confirmation, which lasts until an instance starts with a confirmed change.
+pub(crate) async fn store(sql: &sql::Session, settings: &Settings, name: &str) -> Result<(), SetupError> {
     let mut names = confirmed(sql, settings).await?;
-    names.push(change.name.clone());
+    names.retain(|other| other != name);
+    names.push(name.to_owned());
     if store_note(sql, &source(settings), CONFIRMED, Some(&names)).await? {
         return Ok(());
     }

@@ -1,13 +1,13 @@
 //! Keeps a changed sink from consuming events that the previous one still expects.
 //!
 //! A slot and a polled table each have one position, whichever sink reads from it. So only an instance with the recorded
-//! destination may publish, and a confirmation replaces that record. Nobody expects the events of `stdout` or `null`
-//! once that relay has stopped, so leaving those needs no confirmation.
+//! destination may publish, until one starts with a confirmed other one. Nobody expects the events of `stdout` or `null`
+//! once that relay has stopped, so leaving those needs no confirmation. Nor does a new address at which the same server
+//! answers, as its [identity](super::identity) shows.
 
 use std::collections::BTreeSet;
 
 use walpost_core::codes;
-use walpost_core::continuity::Occasion;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::Error as PostgresError;
@@ -15,6 +15,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::own_records::destination::{self, Destination};
 
 use super::change::{self, Change};
+use super::identity::{self, Identity};
 use super::profile::{Profile, digest};
 use super::publisher::source;
 use super::{partitions, switch};
@@ -22,9 +23,12 @@ use crate::config::Settings;
 use crate::config::settings::Backfill;
 use crate::destinations::SinkType;
 use crate::operations::earlier;
-use crate::operations::recovering::{backfill, continuity};
+use crate::operations::recovering::backfill;
 
 const KAFKA: &str = "kafka";
+
+/// The default of `CLUSTER_ID` in the container image `apache/kafka`.
+const ID_OF_APACHE_IMAGE: &str = "5L6g3nShT-eMCtK--X86sw";
 
 /// Every regional endpoint of Pub/Sub ends with this, and serves the same topics.
 const PUBSUB_HOST: &str = "pubsub.googleapis.com";
@@ -37,13 +41,19 @@ pub(super) async fn change(
 ) -> Result<Option<Change>, PostgresError> {
     // Settings from the database are those of the last start.
     let Some(previous) = previous.filter(|_| settings.description().is_none()) else { return Ok(None) };
-    if previous.cluster.is_some() && !is_same(previous, &current(settings)) {
-        identify(settings).await;
-    }
-    let current = current(settings);
-    if is_same(previous, &current) || (is_local(previous) && !is_running(sql, settings, previous).await?) {
+    if is_same(previous, &current(settings)) || (is_local(previous) && !is_running(sql, settings, previous).await?) {
         return Ok(None);
     }
+    let mut is_uncertain = false;
+    if let Some(known) = known_id(previous).filter(|_| has_same_target(previous, &current(settings))) {
+        let answer = identity::ask(settings).await;
+        identity::remember(settings, &answer);
+        if answer.includes(known) {
+            return Ok(None);
+        }
+        is_uncertain = answer == Identity::Unreachable;
+    }
+    let current = current(settings);
     let message = format!(
         "the events of {} go to {}, and this configuration would take them for {}",
         source(settings),
@@ -57,15 +67,20 @@ pub(super) async fn change(
     } else {
         Hint::new("a second destination needs WAL mode and its own source.slot")
     };
-    let finding = Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "sink", message, alternative);
-    Ok(Some(Change::new(name(previous, &current), finding, "to send all further events to the new destination")))
+    let mut finding = Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "sink", message, alternative);
+    if is_uncertain {
+        finding =
+            finding.cause("the new address does not answer yet. If it is the same server, the relay then goes on");
+    }
+    let change = Change::new(name(previous, &current), finding, "to send all further events to the new destination");
+    Ok(Some(Change { is_uncertain, ..change }))
 }
 
 /// Describes a destination with what distinguishes it from another.
 fn describe(destination: &Destination, other: &Destination) -> String {
     let place = &destination.place;
     match destination {
-        Destination { cluster: Some(cluster), .. } => format!("{place} (cluster {cluster})"),
+        Destination { cluster: Some(cluster), sink, .. } if sink == KAFKA => format!("{place} (cluster {cluster})"),
         Destination { path: Some(path), .. } if *place == other.place => {
             format!("{place} (the path or subject with the hash {path})")
         }
@@ -73,9 +88,11 @@ fn describe(destination: &Destination, other: &Destination) -> String {
     }
 }
 
-/// The name omits the new cluster's ID, because the operator may have no login to Kafka.
+/// The name omits the new cluster's ID, because the operator may have no login to Kafka. The ID of Redis changes now and
+/// then.
 fn name(previous: &Destination, current: &Destination) -> String {
-    let identity = serde_json::json!([previous.place, previous.path, previous.cluster, current.place, current.path]);
+    let cluster = previous.cluster.as_ref().filter(|_| previous.sink == KAFKA);
+    let identity = serde_json::json!([previous.place, previous.path, cluster, current.place, current.path]);
     change::name("sink", &identity.to_string())
 }
 
@@ -84,29 +101,21 @@ pub(crate) async fn name_of_change(sql: &sql::Session, settings: &Settings) -> R
     Ok(previous(sql, settings).await?.map(|previous| name(&previous, &current(settings))))
 }
 
-/// Records the configured destination, whatever the previous one was. Returns a line that says what has changed.
-pub(super) async fn confirm(sql: &sql::Session, settings: &Settings) -> Result<Option<Hint>, PostgresError> {
+/// Says what a start with the configured destination will change, unless that is known to be the previous one.
+pub(super) async fn announce(sql: &sql::Session, settings: &Settings) -> Result<Option<Hint>, PostgresError> {
     identify(settings).await;
     let current = current(settings);
-    let previous = previous(sql, settings).await?;
-    store(sql, settings, &current).await?;
-    let Some(previous) = previous else { return Ok(None) };
-    if is_same(&previous, &current) && (current.cluster.is_some() || previous.cluster.is_none()) {
+    let Some(previous) = previous(sql, settings).await? else { return Ok(None) };
+    let may_be_other_cluster = previous.sink == KAFKA && previous.cluster.is_some() && current.cluster.is_none();
+    if is_same(&previous, &current) && !may_be_other_cluster {
         return Ok(None);
     }
-    if !is_same(&previous, &current) {
-        partitions::forget(sql, settings).await?;
-    }
-    // Without walpost.destination, the periods are the only record.
-    if !settings.is_polling() && destination::load(sql, &source(settings)).await?.is_none() {
-        continuity::apply(sql, settings, Occasion::Skip).await?;
-    }
-    Ok(Some(consequences(settings, &previous)))
+    Ok(Some(Hint::new("once an instance has started with this file, ").append(consequences(settings, &previous))))
 }
 
 fn consequences(settings: &Settings, previous: &Destination) -> Hint {
     let line = Hint::new(format!(
-        "the events of {} now go to {} instead of {}, and earlier events are not published again",
+        "the events of {} go to {} instead of {}, and earlier events are not published again",
         source(settings),
         settings.sink_place(),
         previous.place
@@ -120,12 +129,20 @@ fn consequences(settings: &Settings, previous: &Destination) -> Hint {
     line.also(Hint::new("to repeat the backfill, run this and restart the relay: ").sql(statements.join("; ")))
 }
 
-/// Brings the record up to date for a relay that is about to publish, unless that needs a confirmation.
-pub(super) async fn adopt(sql: &sql::Session, settings: &Settings) -> Result<Result<(), Change>, PostgresError> {
+/// Brings the record up to date for a relay that is about to publish, unless that needs a confirmation that is not
+/// among these.
+pub(super) async fn adopt(
+    sql: &sql::Session,
+    settings: &Settings,
+    confirmed: &[String],
+) -> Result<Result<(), Change>, PostgresError> {
     loop {
         let stored = destination::load(sql, &source(settings)).await?;
-        if let Some(change) = change(sql, settings, stored.as_ref()).await? {
-            return Ok(Err(change));
+        match change(sql, settings, stored.as_ref()).await? {
+            Some(change) if !confirmed.contains(&change.name) => return Ok(Err(change)),
+            // The counts are those of the previous destination's topics.
+            Some(_) => partitions::forget(sql, settings).await?,
+            None => {}
         }
         let mut current = current(settings);
         let mut left = None;
@@ -145,6 +162,28 @@ pub(super) async fn adopt(sql: &sql::Session, settings: &Settings) -> Result<Res
             return Ok(Ok(()));
         }
     }
+}
+
+/// Records the ID that the recorded destination has now. Returns `false` if this process has another destination.
+pub(crate) async fn record_id(sql: &sql::Session, settings: &Settings, id: &str) -> Result<bool, PostgresError> {
+    let source = source(settings);
+    let Some(stored) = destination::load(sql, &source).await? else { return Ok(false) };
+    if stored.cluster.as_deref() == Some(id) {
+        return Ok(true);
+    }
+    let identified = Destination { cluster: Some(id.to_owned()), ..stored.clone() };
+    Ok(is_same(&stored, &current(settings)) && destination::replace(sql, &source, Some(&stored), &identified).await?)
+}
+
+/// Returns whether another slot sends its events to the configured destination, where somebody expects them.
+pub(super) async fn is_shared_with(
+    sql: &sql::Session,
+    settings: &Settings,
+    other_source: &str,
+) -> Result<bool, PostgresError> {
+    let other = destination::load(sql, other_source).await?;
+    let is_comparable = |other: &Destination| !is_local(other) && settings.knows_sink_address();
+    Ok(other.is_some_and(|other| is_comparable(&other) && is_same(&other, &current(settings))))
 }
 
 /// Records the sink during setup. A source that is not new keeps the one that it had.
@@ -167,11 +206,9 @@ async fn store(sql: &sql::Session, settings: &Settings, new: &Destination) -> Re
 }
 
 /// Asks Kafka for the ID of its cluster, once in the life of the process. Later comparisons use the answer.
-#[cfg_attr(not(feature = "kafka"), allow(unused_variables, clippy::unused_async, reason = "only Kafka has such an ID"))]
 pub(crate) async fn identify(settings: &Settings) {
-    #[cfg(feature = "kafka")]
-    if let Some(kafka) = settings.kafka().filter(|_| settings.can_log_in_to_sink()) {
-        walpost_kafka::check::identify_cluster(kafka).await;
+    if identity::was_never_asked(settings) {
+        identity::remember(settings, &identity::ask(settings).await);
     }
 }
 
@@ -184,7 +221,7 @@ fn current(settings: &Settings) -> Destination {
     current.path = settings.destination().and_then(|destination| Some(digest(&destination.path()?)));
     #[cfg(feature = "kafka")]
     if let Some(kafka) = settings.kafka() {
-        current.cluster = kafka.cluster_id().map(str::to_owned);
+        current.cluster = kafka.cluster().id();
     }
     current
 }
@@ -202,7 +239,11 @@ pub(super) fn has_left_kafka(settings: &Settings, previous: Option<&Destination>
 }
 
 fn is_local(destination: &Destination) -> bool {
-    [SinkType::Stdout.word(), SinkType::Null.word()].contains(&destination.sink.as_str())
+    is_local_sink(&destination.sink)
+}
+
+pub(super) fn is_local_sink(sink: &str) -> bool {
+    [SinkType::Stdout.word(), SinkType::Null.word()].contains(&sink)
 }
 
 /// Returns whether an instance is publishing to this local sink.
@@ -216,7 +257,7 @@ fn is_same(one: &Destination, other: &Destination) -> bool {
     if one.sink != other.sink {
         return false;
     }
-    if let (Some(one), Some(other)) = (&one.cluster, &other.cluster) {
+    if let (Some(one), Some(other)) = (known_id(one), known_id(other)) {
         return one == other;
     }
     if one.path.is_some() && other.path.is_some() && one.path != other.path {
@@ -226,6 +267,17 @@ fn is_same(one: &Destination, other: &Destination) -> bool {
         (Some(one), Some(other)) => one.target == other.target && !one.servers.is_disjoint(&other.servers),
         _ => true,
     }
+}
+
+/// Returns the ID of a destination's server, unless other servers have it too.
+fn known_id(destination: &Destination) -> Option<&str> {
+    destination.cluster.as_deref().filter(|id| *id != ID_OF_APACHE_IMAGE)
+}
+
+/// Returns whether two destinations differ at most in their servers.
+fn has_same_target(one: &Destination, other: &Destination) -> bool {
+    let target = |destination| Address::of(destination).map(|address| address.target);
+    one.sink == other.sink && target(one) == target(other)
 }
 
 /// The parts of a recorded place.
@@ -306,5 +358,6 @@ mod tests {
         assert!(!is_same(&of_cluster("kafka a:1", "x"), &of_cluster("kafka a:1", "y")));
         assert!(is_same(&of_cluster("kafka a:1", "x"), &at("kafka a:1")));
         assert!(!is_same(&of_cluster("kafka a:1", "x"), &at("kafka b:1")));
+        assert!(!is_same(&of_cluster("kafka a:1", ID_OF_APACHE_IMAGE), &of_cluster("kafka b:1", ID_OF_APACHE_IMAGE)));
     }
 }

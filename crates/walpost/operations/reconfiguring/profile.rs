@@ -1,7 +1,7 @@
-//! Decides whether a starting instance belongs to the relay that is running, for pollers and standbys alike.
+//! Shows whether two instances of a slot or a polled table differ, as they do during a rolling update.
 //!
-//! A rolling update must be able to change any setting. So only what is clearly another relay is refused. Another
-//! destination has a [rule of its own](super::destination).
+//! A difference that would take events from their consumers needs a confirmation. See [`destination`](super::destination)
+//! and [`routes`](super::routes).
 
 use std::collections::BTreeMap;
 
@@ -55,8 +55,7 @@ impl Profile {
         serde_json::json!(self).to_string()
     }
 
-    /// Compares this instance with a running one. An error means that they are two relays. One that recorded nothing
-    /// readable conflicts with none.
+    /// Compares this instance with a running one. One that recorded nothing readable differs from none.
     pub(crate) fn compare(&self, running: &str) -> Option<Finding> {
         let mut running: Self = serde_json::from_str(running).ok()?;
         if self.address.is_empty() {
@@ -65,25 +64,18 @@ impl Profile {
         if running == *self {
             return None;
         }
-        let name = &running.relay;
-        if !self.passes_nothing_of(&running) {
-            let message = format!(
-                "a running instance of the relay {name:?} has another name, destination, topic, outbox or filter. Each \
-                 event is published by only one of the two"
-            );
-            return Some(Finding::warning(
-                codes::INSTANCE_DIFFERS,
-                "name",
-                message,
-                "unless this is a rolling update, stop one of them",
-            ));
-        }
         let message = format!(
-            "the running relay {name:?} has filters that pass none of this relay's rows, and each event would \
-                     go to only one of the two"
+            "a running instance of the relay {:?} has another name, destination, topic, outbox or filter. Each event is \
+             published by only one of the two",
+            running.relay
         );
-        let remedy = "for a second relay, use WAL mode with a slot of its own. To replace that relay, stop it first";
-        Some(Finding::error(codes::ANOTHER_RELAY_RUNNING, "name", message, remedy))
+        let hint = "unless this is a rolling update, stop one of them";
+        Some(Finding::warning(codes::INSTANCE_DIFFERS, "name", message, hint))
+    }
+
+    /// Returns whether both send the same rows of the same tables to the same topics.
+    pub(super) fn has_routes_of(&self, other: &Self) -> bool {
+        self.topics == other.topics && self.filters == other.filters
     }
 
     /// Returns whether a recorded profile has this address.
@@ -91,11 +83,8 @@ impl Profile {
         serde_json::from_str::<Self>(recorded).is_ok_and(|profile| profile.address == digest(address))
     }
 
-    /// Rewords the warning of [`compare`](Self::compare) for a command, whose file is not that of a second instance.
-    pub(crate) fn for_command(finding: Finding) -> Finding {
-        if finding.code != codes::INSTANCE_DIFFERS {
-            return finding;
-        }
+    /// Returns the warning of [`compare`](Self::compare) for a command, whose file is not that of a second instance.
+    pub(crate) fn for_command() -> Finding {
         let message = "the running relay has another name, destination, topic, outbox or filter than this file";
         let hint = "the file takes effect once every instance has been restarted with it";
         Finding::warning(codes::INSTANCE_DIFFERS, "", message, hint)
@@ -111,26 +100,9 @@ impl Profile {
         }
         (own.includes && !values.is_empty()).then(|| [values, own.values.clone()].concat())
     }
-
-    fn passes_nothing_of(&self, other: &Self) -> bool {
-        let mut shared =
-            self.filters.iter().filter_map(|(table, ours)| Some((ours, other.filters.get(table)?))).peekable();
-        let are_disjoint = |ours: &[Filter], theirs: &[Filter]| {
-            ours.iter().any(|our| theirs.iter().any(|their| our.excludes(their) || their.excludes(our)))
-        };
-        shared.peek().is_some() && shared.all(|(ours, theirs)| are_disjoint(ours, theirs))
-    }
 }
 
-impl Filter {
-    /// Returns whether it passes none of the values that another filter includes.
-    fn excludes(&self, other: &Self) -> bool {
-        let passes = |value: &String| self.values.contains(value) == self.includes;
-        self.name == other.name && other.includes && !other.values.iter().any(passes)
-    }
-}
-
-/// Describes how an outbox chooses its topics. Earlier releases have the same text for a file that they accept.
+/// Describes how an outbox chooses its topics. The text is part of a stored format.
 fn topics_of(outbox: &Outbox) -> String {
     let mapping = &outbox.router.mapping().route_mapping;
     let joined = outbox.router.mapping().shape.topic.as_ref().map(ToString::to_string);
@@ -181,22 +153,7 @@ mod tests {
         assert_eq!(severity(&profile("b", "one", None), &running), Some(Severity::Warning));
         assert_eq!(severity(&profile("a", "two", None), &running), Some(Severity::Warning));
         assert_eq!(severity(&profile("b", "two", None), &running), Some(Severity::Warning));
+        assert_eq!(severity(&profile("a", "one", Some((true, "x"))), &running), Some(Severity::Warning));
         assert!(running.compare("null").is_none());
-    }
-
-    #[test]
-    fn filters_are_refused_only_if_they_share_no_row() {
-        let running = profile("a", "one", Some((true, "x y")));
-        for (filter, expected) in [
-            (Some((true, "z")), Severity::Error),
-            (Some((false, "x y z")), Severity::Error),
-            (Some((true, "y z")), Severity::Warning),
-            (Some((false, "x")), Severity::Warning),
-            (None, Severity::Warning),
-        ] {
-            let ours = profile("a", "one", filter);
-            assert_eq!(severity(&ours, &running), Some(expected), "{filter:?}");
-            assert_eq!(severity(&running, &ours), Some(expected), "{filter:?}");
-        }
     }
 }

@@ -26,6 +26,7 @@ use walpost_postgres::{Error as PostgresError, backfill, snapshot};
 
 use crate::config::Settings;
 use crate::config::settings::Backfill;
+use crate::exit::CommandError;
 use crate::operations::history;
 use crate::operations::long_reads;
 use crate::operations::rows::coverage;
@@ -61,6 +62,24 @@ pub(crate) async fn forget_request(
         store_requests(sql, settings, &requests).await?;
     }
     Ok(())
+}
+
+/// Cancels a requested backfill, and returns whether there was one. It fails once the backfill has begun.
+pub(crate) async fn cancel_request(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+) -> Result<bool, CommandError> {
+    if !requests(sql, settings).await?.contains_key(&table.to_string()) {
+        return Ok(false);
+    }
+    if RelayTable::Backfill.is_usable(sql).await? && backfill::load(sql, settings.name(), table).await?.is_some() {
+        let what = format!("the relay has already begun to send the older rows of {table}");
+        let hint = "let it finish, because a key would otherwise get only some of its older events";
+        return Err(CommandError::refusal(Problem::new(codes::ROWS_BEFORE_SLOT, what).hint(hint)));
+    }
+    forget_request(sql, settings, table).await?;
+    Ok(true)
 }
 
 /// Returns the configured backfills and the requested ones.

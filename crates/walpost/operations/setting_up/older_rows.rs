@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use walpost_core::codes;
-use walpost_core::connect::postgres_text::Kind;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::subject::Subject;
@@ -27,6 +26,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::continuity::{backlog, is_slot_read, oldest_row_xid};
 use walpost_postgres::objects::RelayTable;
 use walpost_postgres::own_records::destination::{note, store_note};
+use walpost_postgres::snapshot;
 use walpost_postgres::wal::temporary::older_rows::{OlderRows, older_rows};
 
 use super::wanted::{Choice, Extras};
@@ -43,9 +43,6 @@ use crate::operations::rows::tables;
 
 /// The note with the [`Answers`]. It exists only until the slot's first start. The name is part of a stored format.
 const ANSWERS: &str = "older_rows_1";
-
-/// The column that poll mode adds to number the rows.
-const ORDER_ID: &str = "walpost_id";
 
 /// What is known about a table's rows from before the slot. The names are part of a stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,11 +99,12 @@ pub(crate) async fn refusal(sql: &sql::Session, settings: &Settings) -> Result<O
     describe(sql, settings, &comparison).await
 }
 
-/// Like [`refusal`], for a check. It stores nothing, and only warns of a table that its role cannot compare.
+/// Like [`refusal`], for a check. It stores nothing, and only warns an observer of a table that its role cannot
+/// compare.
 pub(crate) async fn finding(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
     let comparison = compare(sql, settings).await?;
     let Some(finding) = describe(sql, settings, &comparison).await? else { return Ok(None) };
-    if comparison.is_certain {
+    if comparison.is_certain || !sql.is_observer() {
         return Ok(Some(finding));
     }
     Ok(Some(finding.at_most(Severity::Warning)))
@@ -115,8 +113,9 @@ pub(crate) async fn finding(sql: &sql::Session, settings: &Settings) -> Result<O
 /// Stores the choice for each table that needs one. Returns a line for each.
 pub(crate) async fn decide(sql: &sql::Session, settings: &Settings, choice: Choice) -> Result<Vec<String>, SetupError> {
     let Comparison { mut answers, undecided, .. } = compare(sql, settings).await?;
-    let Some(summary) = tables::summary(&undecided) else { return Ok(Vec::new()) };
-    let (operation, lines) = match choice {
+    let mut lines = if choice == Choice::Leave { take_back_requests(sql, settings).await? } else { Vec::new() };
+    let Some(summary) = tables::summary(&undecided) else { return Ok(lines) };
+    let (operation, own_lines) = match choice {
         Choice::Send => {
             for table in &undecided {
                 // The backfill of an earlier slot would count as this one.
@@ -131,6 +130,26 @@ pub(crate) async fn decide(sql: &sql::Session, settings: &Settings, choice: Choi
         return Err(confirmation::cannot_store(sql).await?.into());
     }
     Audit::new(settings, None, &[]).begin(operation, &summary).await.finish(0).await;
+    lines.extend(own_lines);
+    Ok(lines)
+}
+
+/// Undoes an earlier choice to send. After the first start, `leave` may be a deployment's old option, which must not undo
+/// an operator's choice for a later table.
+async fn take_back_requests(sql: &sql::Session, settings: &Settings) -> Result<Vec<String>, SetupError> {
+    let mut lines = Vec::new();
+    let requests = backfill::requests(sql, settings).await?;
+    for Outbox { table, .. } in settings.outboxes().iter() {
+        if !requests.contains_key(&table.to_string()) {
+            continue;
+        }
+        if has_started(sql, settings).await? {
+            lines.push(format!("The relay will still send the older rows of {table}. Only --accept-gap cancels that"));
+        } else if backfill::cancel_request(sql, settings, table).await? {
+            Audit::new(settings, None, &[]).begin("leave older rows", &table.to_string()).await.finish(0).await;
+            lines.push(format!("The rows of {table} from before the slot stay unsent after all"));
+        }
+    }
     Ok(lines)
 }
 
@@ -332,14 +351,14 @@ async fn choices(
 
 fn unordered(table: &TableName) -> Hint {
     Hint::new(format!(
-        "to send them first, give {table} an [[outbox]] with [outbox.backfill], name the column that orders its events \
-         in order_by, and run: "
+        "walpost knows no column that shows their order, so let the previous relay send them. If {table} has such a \
+         column, name it in order_by under [outbox.backfill], and run: "
     ))
     .walpost("init")
 }
 
-/// Returns the column that shows the order of a table's events: a number, or else the time. The tables of a pattern
-/// have no backfill, and so no such column.
+/// Returns the column that shows the order of a table's events, by the rule of a replay: a serial, or else the time. The
+/// tables of a pattern have no backfill, and so no such column.
 async fn order_column(
     sql: &sql::Session,
     settings: &Settings,
@@ -347,10 +366,6 @@ async fn order_column(
 ) -> Result<Option<String>, PostgresError> {
     let Some(outbox) = settings.outboxes().iter().find(|outbox| outbox.table == *table) else { return Ok(None) };
     let Some(shape) = table_shape(sql, table).await? else { return Ok(None) };
-    let id = tables::id_path(outbox);
-    let id = if settings.has_walpost_layout(table) { Some("id") } else { id.as_column() };
-    let number =
-        [Some(ORDER_ID), id].into_iter().flatten().find(|name| shape.kind_of(name).is_some_and(Kind::is_integer));
     let time = tables::time_column(settings, outbox, &shape, None).unwrap_or_default();
-    Ok(number.or(time).map(str::to_owned))
+    Ok(snapshot::ordering_serial(sql, table).await?.or(time.map(str::to_owned)))
 }

@@ -16,7 +16,7 @@ use walpost_postgres::poll::waiting::RetryReason;
 use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
 use walpost_postgres::objects::Object;
-use walpost_postgres::poll::join::{Conflict, Running, SharedSettings, profiles, records_settings};
+use walpost_postgres::poll::join::{Conflict, SharedSettings, profiles, records_settings};
 use walpost_postgres::poll::{Options, PolledTable};
 use walpost_postgres::set_up::triggers::state::Triggers;
 use walpost_postgres::set_up::{self, Action, Batch, Caller, Facts, Plan, PollSource, Source, Step};
@@ -142,20 +142,17 @@ impl<'a> Polled<'a> {
         SharedSettings::new(table, self.settings.sink_type(), Profile::of(self.settings).to_json())
     }
 
-    /// Compares this instance with each running one.
-    pub(crate) async fn differences(
+    /// Warns if a running instance differs from this one.
+    pub(crate) async fn difference(
         self,
         sql: &sql::Session,
         table: &PolledTable,
-    ) -> Result<Vec<(Running, Finding)>, PostgresError> {
-        let mut differences = Vec::new();
-        if records_settings(sql).await? {
-            let profile = Profile::of(self.settings);
-            for running in profiles(sql, table).await? {
-                differences.extend(profile.compare(&running.profile).map(|finding| (running, finding)));
-            }
+    ) -> Result<Option<Finding>, PostgresError> {
+        if !records_settings(sql).await? {
+            return Ok(None);
         }
-        Ok(differences)
+        let profile = Profile::of(self.settings);
+        Ok(profiles(sql, table).await?.iter().find_map(|running| profile.compare(&running.profile)))
     }
 
     /// Opens the table, or fails with the reasons why a relay cannot poll it. `by` overrides its time column.

@@ -30,6 +30,8 @@ pub(crate) struct Extras {
     pub(crate) is_partitioned: bool,
     pub(crate) with_prune: bool,
     pub(crate) with_enqueue: bool,
+    /// Whether an outbox is no longer polled, so that its `walpost.enqueue` must stop scheduling events.
+    pub(crate) ends_polling: bool,
     pub(crate) grant_to: Option<String>,
     pub(crate) older_rows: Option<Choice>,
     /// The names of the [harms](super::neighbours) that the operator accepts.
@@ -114,7 +116,8 @@ fn wal_source(settings: &Settings, caller: Caller, extras: &Extras) -> WalSource
     }
     if caller != Caller::Check {
         let outboxes = settings.all_outboxes().to_vec();
-        source.records = Some(Records { relay: settings.name().to_owned(), outboxes });
+        let backfilled = Vec::from_iter(settings.backfills().iter().map(|backfill| backfill.table.clone()));
+        source.records = Some(Records { relay: settings.name().to_owned(), outboxes, backfilled });
     }
     source
 }
@@ -183,7 +186,7 @@ fn reads_json(settings: &Settings) -> bool {
 /// In poll mode, a new table gets its function without being asked.
 fn enqueue_functions(settings: &Settings, extras: &Extras) -> Vec<WantedEnqueue> {
     let mut functions = Vec::new();
-    if !(extras.with_enqueue || (extras.with_outbox && settings.is_polling())) {
+    if !(extras.with_enqueue || extras.ends_polling || (extras.with_outbox && settings.is_polling())) {
         return functions;
     }
     for outbox in with_enqueue(settings) {
@@ -192,6 +195,7 @@ fn enqueue_functions(settings: &Settings, extras: &Extras) -> Vec<WantedEnqueue>
             has_walpost_layout: settings.has_walpost_layout(&outbox.table),
             schedule: settings.poll().columns.next_attempt_at.clone(),
             is_required: extras.with_enqueue,
+            is_outdated: extras.ends_polling,
         });
     }
     functions

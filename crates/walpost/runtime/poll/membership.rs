@@ -8,11 +8,11 @@ use walpost_core::poll::Grant;
 use walpost_core::problem::lasting::log_finding;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::poll::join::{Conflict, Running, SharedSettings, records_settings};
+use walpost_postgres::poll::join::{Conflict, SharedSettings, records_settings};
 use walpost_postgres::poll::{Instance, PolledTable};
 
 use crate::exit::CommandError;
-use crate::operations::error::{SetupError, refuse_errors};
+use crate::operations::error::SetupError;
 use crate::operations::setting_up::polled::{Polled, refuse_to_join};
 use crate::telemetry::log;
 
@@ -45,7 +45,7 @@ impl Membership {
             conflict: RefCell::new(None),
         };
         let mut last: Option<Obstacle> = None;
-        while let Some(obstacle) = membership.try_start(polled, sql, table).await? {
+        while let Some(obstacle) = membership.try_start(sql, table).await? {
             match last.filter(|last| last.instance == obstacle.instance) {
                 Some(last) if last.expires_at != obstacle.expires_at => return Err(obstacle.refusal.into()),
                 Some(_) => {}
@@ -60,32 +60,14 @@ impl Membership {
             last = Some(obstacle);
             sleep(RETRY_INTERVAL).await;
         }
-        // Another relay may have joined at the same time.
-        if let Some(finding) = polled
-            .differences(sql, table)
-            .await?
-            .into_iter()
-            .map(|(_, finding)| finding)
-            .max_by_key(|finding| finding.severity())
-        {
-            refuse_errors(std::slice::from_ref(&finding))?;
+        if let Some(finding) = polled.difference(sql, table).await? {
             // The relay's checks warn if the difference outlasts a rolling update.
             log_finding!(&finding.at_most(Severity::Note));
         }
         Ok(membership)
     }
 
-    async fn try_start(
-        &self,
-        polled: Polled<'_>,
-        sql: &Session,
-        table: &PolledTable,
-    ) -> Result<Option<Obstacle>, PostgresError> {
-        for (Running { instance, expires_at, .. }, finding) in polled.differences(sql, table).await? {
-            if let Err(refusal) = refuse_errors(&[finding]) {
-                return Ok(Some(Obstacle { instance, expires_at, difference: "another relay".to_owned(), refusal }));
-            }
-        }
+    async fn try_start(&self, sql: &Session, table: &PolledTable) -> Result<Option<Obstacle>, PostgresError> {
         let Some(conflict) = self.join(sql, table).await? else { return Ok(None) };
         let refusal = refuse_to_join(&conflict);
         let Conflict { instance, difference, expires_at } = conflict;

@@ -80,6 +80,8 @@ pub(super) enum AttemptEnd {
     SetupRefused(CommandError),
     /// One of the relay's tables became unusable after this instance had streamed or stood by.
     SchemaUnavailable(Finding),
+    /// The destination has a new address, at which it does not answer yet.
+    SinkUnidentified(Finding),
     /// A backfill has finished.
     Backfilled,
     /// A partition was attached to an outbox. The relay closed its stream, because only a new stream includes it.
@@ -128,7 +130,7 @@ impl AttemptEnd {
             Self::OrphanedDlq(_) => "renamed",
             Self::CheckpointMoved => "checkpoint_moved",
             Self::Undecodable { .. } => "undecodable",
-            Self::Sink(_) => "sink",
+            Self::Sink(_) | Self::SinkUnidentified(_) => "sink",
             Self::SetupRefused(_) | Self::SchemaUnavailable(_) => "unprepared",
             Self::Session { cause, .. } => match cause {
                 Cause::Stopped => "stopped",
@@ -296,7 +298,9 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
         AttemptEnd::Transaction(failure) => transaction_failed(failure, sink_refusal),
         AttemptEnd::Dlq(error) => dlq_failed(&error, sink_refusal),
         AttemptEnd::SetupRefused(error) | AttemptEnd::BackfillFailed(error) => Decision::End(Err(error)),
-        AttemptEnd::SchemaUnavailable(finding) => Decision::Retry(finding.into()),
+        AttemptEnd::SchemaUnavailable(finding) | AttemptEnd::SinkUnidentified(finding) => {
+            Decision::Retry(finding.into())
+        }
         AttemptEnd::FillPaused(reason) => Decision::Retry(reason),
         AttemptEnd::FillFailed(error) => fill_failed(error),
         AttemptEnd::Unfillable(state, reasons) => {

@@ -23,6 +23,7 @@ use crate::protocol::frame::{Keepalive, XLogData};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Begin, Commit, Insert, LogicalMessage, Message};
 use crate::record::Record;
+use crate::router::Input;
 use crate::router::event::Event;
 use crate::router::outbox::Outboxes;
 use crate::table::TableName;
@@ -66,8 +67,9 @@ pub(super) struct Decoder {
     pub(super) schema_wait: Option<Box<SchemaWait>>,
     /// Whether the rows of an [unlisted](deferral) table go to the DLQ.
     pub(super) defers_unlisted: bool,
-    /// Set at the first such row otherwise. The hold lasts for the session, whose unlisted tables do not change.
-    unlisted_hold: Option<Failure>,
+    /// Set at the first such row otherwise, or at a row whose key or route column is gone. Only another file helps, so
+    /// the hold lasts for the session.
+    hold: Option<Failure>,
     /// Enum labels that already caused a description. A label that was renamed since stays unknown.
     checked_labels: BTreeSet<(u32, Vec<u8>)>,
     lossy_values: LossyValues,
@@ -115,7 +117,7 @@ impl Decoder {
             deferred: None,
             schema_wait: None,
             defers_unlisted: false,
-            unlisted_hold: None,
+            hold: None,
             checked_labels: BTreeSet::new(),
             lossy_values: LossyValues::new(),
             standalone_end: None,
@@ -195,7 +197,7 @@ impl Decoder {
 
     /// Returns whether the next frame must wait, for a description or because the last row is not applied yet.
     pub(super) fn is_paused(&self) -> bool {
-        self.is_awaiting_description() || self.schema_wait.is_some() || self.unlisted_hold.is_some()
+        self.is_awaiting_description() || self.schema_wait.is_some() || self.hold.is_some()
     }
 
     /// Returns whether a description must be requested. Returns `true` only once for each request.
@@ -355,7 +357,7 @@ impl Decoder {
         let item = self.item_of(insert, frame);
         // A row that waits for its schema or is held is applied again, and must get the same ordinal then.
         if item.is_ok()
-            && self.unlisted_hold.is_none()
+            && self.hold.is_none()
             && self.schema_wait.is_none()
             && let Some(open) = &mut self.open
         {
@@ -397,7 +399,7 @@ impl Decoder {
                 return Ok(None);
             };
             if !self.defers_unlisted {
-                let hold = self.unlisted_hold.insert(unlisted_hold(&head.table));
+                let hold = self.hold.insert(unlisted_hold(&head.table));
                 self.notices.push_back(Notice::Held(Arc::clone(&hold.problem)));
                 return Ok(None);
             }
@@ -432,7 +434,16 @@ impl Decoder {
                 Ok(record)
             }
             Err(RouteError::Pending(pending)) => return Ok(self.wait_for_schema(&pending, frame)),
-            Err(RouteError::Rejected(error)) => Err(error),
+            Err(RouteError::Rejected(error)) => {
+                // A dead letter without its key would park nothing. One tenant's table must not stop the others.
+                let keeps_order = self.on_bad_row == OnBadRow::Park && outbox.input() == Input::Table;
+                if let Some(lost) = binding.lost_order_column.as_ref().filter(|_| keeps_order) {
+                    let hold = self.hold.insert(lost_column_hold(lost));
+                    self.notices.push_back(Notice::Held(Arc::clone(&hold.problem)));
+                    return Ok(None);
+                }
+                Err(error)
+            }
             Err(RouteError::Filtered) => {
                 self.counters.dropped += 1;
                 return Ok(None);
@@ -531,8 +542,8 @@ impl Decoder {
 
     /// Returns why the stream is held at a row, which has no schema or is of an unlisted table.
     pub(super) fn hold(&self) -> Option<&Failure> {
-        if self.unlisted_hold.is_some() {
-            return self.unlisted_hold.as_ref();
+        if self.hold.is_some() {
+            return self.hold.as_ref();
         }
         self.schema_wait.as_ref()?.wait.as_ref()?.hold()
     }
@@ -572,6 +583,12 @@ fn unlisted_hold(table: &TableName) -> Failure {
             .walpost("man --read outboxes#removing-an-outbox"),
     );
     Failure::new(Class::Route, reason)
+}
+
+/// Returns why the stream is held at a row whose key or route column is gone.
+fn lost_column_hold(error: &RowError) -> Failure {
+    let hint = "restart the relay with the column's new name in [[outbox]]. The events then go out in order";
+    Failure::new(Class::Route, Problem::from(error).hint(hint))
 }
 
 /// Returns whether a row is before `first_pending` in the same transaction. Both must be on the same timeline.

@@ -62,7 +62,8 @@ impl Table {
     }
 
     /// Returns whether the table has all columns of walpost's layout.
-    pub(crate) fn has_reference_columns(&self) -> bool {
+    #[must_use]
+    pub fn has_reference_columns(&self) -> bool {
         REFERENCE_COLUMNS.into_iter().all(|name| self.kind_of(name).is_some())
     }
 }

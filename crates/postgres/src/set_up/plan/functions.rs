@@ -106,7 +106,9 @@ impl Planner<'_> {
             let is_new_table = self.plan.creates(&Object::Outbox(wanted.outbox.table.clone()));
             // Debezium's table is the same in both modes, so it gets the function only on request.
             let is_customary = is_new_table && self.new_polled_table() == Some(NewTable::Walpost);
-            if !(wanted.is_required || (is_customary && self.with_optional)) {
+            let existing = self.facts.schema.function(enqueue_name(&wanted.outbox));
+            let is_replaced = wanted.is_outdated && existing.is_some_and(|function| function.is_owned);
+            if !(wanted.is_required || is_replaced || (is_customary && self.with_optional)) {
                 continue;
             }
             match self.enqueue_sql(wanted) {

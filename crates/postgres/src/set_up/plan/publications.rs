@@ -188,7 +188,10 @@ impl Planner<'_> {
             return;
         }
         let description = "records the outboxes, so that no instance skips one unnoticed";
-        let mut sql = record_sql(&records.relay, &wal.slot, &outboxes);
+        // Unlike `init`, a migration cannot ask about the rows of a table that it adds.
+        let mut must_be_empty = if self.facts.is_assumed { wal.outboxes.clone() } else { Vec::new() };
+        must_be_empty.retain(|table| !records.backfilled.contains(table));
+        let mut sql = record_sql(&records.relay, &wal.slot, &outboxes, &must_be_empty);
         // `init` compares and stores the entries itself.
         if self.facts.is_assumed
             && !wal.outboxes.is_empty()

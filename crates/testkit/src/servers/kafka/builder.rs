@@ -56,6 +56,7 @@ pub struct KafkaBuilder {
     jvm: Option<&'static [&'static str]>,
     scram: Option<Credentials>,
     proxy: Option<u16>,
+    cluster_id: Option<&'static str>,
     kept: Option<PathBuf>,
     /// The controller's port, if another broker is the controller.
     controller: Option<u16>,
@@ -95,6 +96,13 @@ struct Ports {
 }
 
 impl KafkaBuilder {
+    /// Gives the cluster another ID than the one that all test clusters share.
+    #[must_use]
+    pub fn cluster_id(mut self, id: &'static str) -> Self {
+        self.cluster_id = Some(id);
+        self
+    }
+
     /// Adds a line to `server.properties`, such as `("message.max.bytes", "1000")`. The last value wins.
     #[must_use]
     pub fn property(mut self, name: &str, value: &str) -> Self {
@@ -270,7 +278,9 @@ impl KafkaBuilder {
     fn format(&self, layout: &Layout) -> Result<()> {
         let mut format = Command::new("env");
         format.args(&layout.java).args(layout.java_arguments(SMALL_JVM, "kafka.tools.StorageTool")?);
-        format.args(["format", "--cluster-id", CLUSTER_ID, "--config"]).arg(&layout.properties);
+        format
+            .args(["format", "--cluster-id", self.cluster_id.unwrap_or(CLUSTER_ID), "--config"])
+            .arg(&layout.properties);
         if self.controller.is_none() && !self.is_kafka_3 {
             format.arg("--standalone");
         }

@@ -167,7 +167,9 @@ impl Conversion<'_> {
         } else {
             let configured = pairs(&file.poll.columns.value.0).find(|(key, _)| *key == "next_attempt_at");
             mapping.wal_schedule_column = Some(configured.map_or("next_attempt_at", |(_, name)| name).to_owned());
+            mapping.names_schedule_column = configured.is_some();
         }
+        mapping.ignored_columns = section.ignored_columns.value.clone().map(|names| names.0).unwrap_or_default();
         mapping.schema_header = self.column(&section.schema_header);
         if mapping.schema_header.as_deref() == Some("id") {
             self.error(&section.schema_header, conflict("the header \"id\" holds the event ID").hint("choose another"));

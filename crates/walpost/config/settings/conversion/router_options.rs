@@ -42,12 +42,6 @@ pub(super) fn option_keys(section: &raw::Outbox) -> Vec<(&'static str, &'static 
     COLUMN_KEYS.into_iter().filter(|(option, _)| !is_in_file(option)).collect()
 }
 
-/// Returns whether an outbox has a timestamp column that does not come from its layout.
-pub(super) fn names_timestamp_column(file: &raw::File) -> bool {
-    let mut options = file.outboxes.iter().flat_map(|section| &section.router.value.0);
-    options.any(|option| option.name == "table.field.event.timestamp")
-}
-
 impl Conversion<'_> {
     pub(super) fn router_options(&mut self, section: &raw::Outbox, layout: Layout, type_column: &str) -> Vec<Property> {
         let mut options = section.router.value.0.clone();

@@ -1,4 +1,7 @@
-//! Warns about `timestamp` columns that walpost reads as UTC, although they probably hold local time.
+//! Finds the `timestamp` columns whose zone walpost does not know.
+//!
+//! A first set-up asks for the zone. A relay that has published goes on reading them as UTC, and gets a warning if they
+//! probably hold local time.
 
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
@@ -103,8 +106,23 @@ pub(crate) async fn default_zone(
     Ok(default_time_zones(&sql, table).await?.into_iter().find(|zone| !time_zone::is_utc(zone)))
 }
 
+/// A client can set its own zone, as the JDBC driver does, so the server's settings prove nothing.
+pub(crate) fn unset_zone(table: &TableName, columns: &[String]) -> Finding {
+    let message = format!("walpost reads a time from {}, and that type has no zone", columns.join(" and "));
+    let remedy = "set time_zone in [[outbox]] to the zone in which the application writes it, such as \"UTC\" or \
+                  \"Europe/Berlin\"";
+    Finding::error(codes::TIME_ZONE_UNSET, Subject::outbox(table), message, remedy)
+}
+
+/// Returns the quoted name of the column by which WAL mode recognizes a scheduled row, if that is a `timestamp`.
+pub(crate) fn local_schedule(outbox: &Outbox, shape: &Table) -> Option<String> {
+    let mapping = outbox.router.mapping();
+    let name = mapping.wal_schedule_column.as_ref().filter(|name| !mapping.ignored_columns.contains(name))?;
+    (shape.kind_of(name) == Some(Kind::Timestamp)).then(|| format!("\"{name}\""))
+}
+
 /// Returns the quoted names of the `timestamp` columns that walpost interprets.
-fn local_columns(settings: &Settings, outbox: &Outbox, shape: &Table) -> Vec<String> {
+pub(crate) fn local_columns(settings: &Settings, outbox: &Outbox, shape: &Table) -> Vec<String> {
     let mut names = Vec::from_iter(outbox.router.mapping().timestamp_column.as_deref());
     names.extend(tables::time_column(settings, outbox, shape, None).unwrap_or_default());
     if settings.is_polling() {
@@ -114,5 +132,5 @@ fn local_columns(settings: &Settings, outbox: &Outbox, shape: &Table) -> Vec<Str
     names.retain(|name| shape.kind_of(name) == Some(Kind::Timestamp));
     names.sort_unstable();
     names.dedup();
-    names.into_iter().map(|name| format!("\"{name}\"")).collect()
+    names.into_iter().map(|name| format!("\"{name}\"")).chain(local_schedule(outbox, shape)).collect()
 }

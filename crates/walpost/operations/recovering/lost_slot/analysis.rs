@@ -239,7 +239,7 @@ impl LossAnalysis {
         }
         let mut errors = missing_privileges(settings, diagnosis).await?;
         errors.extend(diagnosis.publication_problem(settings));
-        errors.extend(confirmation::refusal(sql, settings).await?);
+        errors.extend(confirmation::obstacle(sql, settings).await?.map(|change| change.finding));
         errors.extend(support::hidden_erasures(sql).await?);
         self.refuse(&errors);
         let reused = reused_ids::after_lost_commits(sql, &diagnosis.configured, server, stored.as_ref()).await?;

@@ -7,7 +7,6 @@ use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
 use walpost_core::problem::lasting::{self, Lifetime, log_finding};
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::severity::Severity;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::sessions::announce_different_standby;
@@ -84,8 +83,10 @@ impl Supervisor {
         sql.keep_facts();
         self.check_synchronous_before_connecting(&sql).await?;
         // A standby must not wait for its turn only to refuse it.
-        if let Some(refusal) = confirmation::refusal(&sql, &self.settings).await? {
-            return Err(AttemptEnd::Unpublished(refusal));
+        match confirmation::obstacle(&sql, &self.configured).await? {
+            Some(change) if change.is_uncertain => return Err(AttemptEnd::SinkUnidentified(change.finding)),
+            Some(change) => return Err(AttemptEnd::Unpublished(change.finding)),
+            None => {}
         }
         let differs = self.compare_with_active_instance(&sql).await?;
         let mut store = factory::store(&self.settings);
@@ -140,15 +141,12 @@ impl Supervisor {
         }
     }
 
-    /// Returns whether the active instance has other settings. Fails if this instance must not replace it.
+    /// Returns whether the active instance has other settings.
     async fn compare_with_active_instance(&mut self, sql: &sql::Session) -> Result<bool, AttemptEnd> {
         let Some(finding) = switch::active_instance(sql, &self.configured).await? else {
             lasting::clear(codes::INSTANCE_DIFFERS, "name");
             return Ok(false);
         };
-        if finding.severity() == Severity::Error {
-            return Err(AttemptEnd::Unpublished(finding));
-        }
         if !self.milestones.has_logged_difference {
             self.milestones.has_logged_difference = true;
             // The active instance warns if the difference outlasts a rolling update.
