@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use walpost_testkit::delay::Delay;
@@ -107,6 +107,43 @@ fn sns_topic_without_a_subscription_is_closed_until_it_has_one() {
         server.create_topic(&topic).unwrap();
         eventually("the event", || !server.take(&topic).unwrap().is_empty());
     }
+}
+
+/// "Amazon SNS endpoints and quotas" allows an account 30 calls of `ListSubscriptionsByTopic` a second.
+#[test]
+fn sns_is_asked_for_subscriptions_within_its_quota() {
+    const TOPICS: usize = 40;
+    let listed_at = Arc::<Mutex<Vec<Instant>>>::default();
+    let seen = Arc::clone(&listed_at);
+    let service = HttpServer::answering(move |request| {
+        let (action, result) = if String::from_utf8_lossy(request.body()).contains("Action=PublishBatch") {
+            ("PublishBatch", "<Successful><member><Id>0</Id></member></Successful>")
+        } else {
+            seen.lock().unwrap().push(Instant::now());
+            let subscriptions =
+                "<Subscriptions><member><SubscriptionArn>arn:a</SubscriptionArn></member></Subscriptions>";
+            ("ListSubscriptionsByTopic", subscriptions)
+        };
+        std::future::ready((
+            200,
+            format!("<{action}Response><{action}Result>{result}</{action}Result></{action}Response>"),
+        ))
+    });
+    let service = service.unwrap();
+    let mut shop = Shop::open("wal", &Webhook::start().unwrap(), 1);
+    shop.rig.walpost.set_variable("AWS_EC2_METADATA_DISABLED", "true");
+    shop.rig.configure(|config| config.sink("sns"));
+    shop.set("sink.sns", "topic_arn", "'arn:aws:sns:us-east-1:1:{topic}.fifo'");
+    shop.set("sink.sns", "endpoint", &format!("'http://127.0.0.1:{}'", service.port()));
+    for key in ["access_key_id", "secret_access_key"] {
+        shop.set("sink.sns", key, "'test'");
+    }
+    shop.rig
+        .sql(&format!("SELECT walpost.enqueue('r' || n, n::text, 'E', '1') FROM generate_series(1, {TOPICS}) AS n"));
+    shop.catch_up().assert_success();
+    let listed_at = listed_at.lock().unwrap();
+    assert!(listed_at.len() >= TOPICS);
+    assert!(listed_at.windows(31).all(|calls| calls[30] - calls[0] > Duration::from_secs(1)));
 }
 
 #[test]

@@ -28,6 +28,7 @@ mod shards;
 mod short_migration;
 mod trial;
 mod tutorial;
+mod updates;
 mod waits;
 mod writing;
 

@@ -27,6 +27,7 @@ mod state_columns;
 mod step;
 pub mod triggers;
 pub mod turn;
+pub mod update_guard;
 mod wanted;
 
 pub use apply::{apply, apply_without_slot};

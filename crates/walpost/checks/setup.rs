@@ -14,8 +14,8 @@ use walpost_postgres::set_up::access::{self, foreign_code, open_functions, ownin
 use walpost_postgres::set_up::{self, Action, Caller, Facts, Step};
 
 use super::{Checked, Context, User};
-use crate::operations::checking::marker_indexes;
 use crate::operations::checking::questions::{self, Arrival};
+use crate::operations::checking::{marker_indexes, updates};
 use crate::operations::setting_up::wanted::{self, Extras};
 
 /// Warns about the roles that can read the dead letters of an outbox, but not the outbox.
@@ -69,6 +69,9 @@ pub(super) async fn open_questions(context: &Context) -> Checked {
         let shape = table_shape(context.sql().await?, &outbox.table).await?;
         if let Some(shape) = shape.filter(|shape| !shape.is_set_up_for_polling) {
             findings.extend(questions::unanswered(settings, outbox, &shape, arrival));
+            if arrival == Arrival::New && !settings.is_polling() {
+                findings.extend(updates::question(context.sql().await?, outbox).await?);
+            }
         }
     }
     Ok(findings)

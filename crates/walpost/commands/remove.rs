@@ -17,7 +17,7 @@ use walpost_postgres::own_records::history::facts::Facts;
 use walpost_postgres::own_records::pause::Pauses;
 use walpost_postgres::retention::other_relays::has_live_pollers;
 use walpost_postgres::set_up::removal::{Installed, Uninstallation};
-use walpost_postgres::set_up::script;
+use walpost_postgres::set_up::{script, update_guard};
 
 use super::counted;
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -110,9 +110,29 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     entry.finish(0).await;
     if settings.is_polling() {
         super::init::drop_triggers(sql, settings).await?;
+    } else {
+        drop_update_guards(settings, &removal).await?;
     }
     report!("Done.");
     print_rest(settings, &removal).await
+}
+
+/// Drops the trigger of each outbox that no other relay publishes. What the role cannot drop is in the SQL that follows.
+async fn drop_update_guards(settings: &Settings, removal: &Removal<'_>) -> Result<(), SetupError> {
+    let sql = removal.session;
+    for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
+        if update_guard::Installed::read(sql, table).await?.is_none()
+            || !removal.readers_of(&table.to_string()).await?.is_empty()
+        {
+            continue;
+        }
+        match update_guard::remove(sql, table).await {
+            Ok(()) => report!("Dropped the trigger against updates from {table}"),
+            Err(error) if error.is_denied() || error.is_lock_timeout() => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the relay has a slot in this database. Fails while an instance runs, and keeps fills from starting.

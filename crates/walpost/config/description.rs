@@ -42,6 +42,7 @@ const KEYS: [(&str, &[&str]); 7] = [
             "time_column",
             "time_zone",
             "ignored_columns",
+            "updates_before_commit",
             "type_column",
             "include_routes",
             "exclude_routes",

@@ -329,6 +329,13 @@ section! {
         /// The columns that neither delay nor cancel a row, although their names suggest it. The first set-up of a
         /// table [asks about each such column](outboxes.md#columns-that-delay-or-cancel-a-row).
         ignored_columns: Option<Names> = None, "[\"expires_at\"]" | "[\"next_attempt_at\"]";
+        /// In WAL mode, what happens if a transaction [changes an event that it has
+        /// inserted](writing.md#insert-each-event-complete). `walpost init` applies it, as the table's owner. Without
+        /// it, only a table that walpost creates gets the trigger.
+        ///
+        /// - `refuse`: a trigger fails the `UPDATE`.
+        /// - `allow`: consumers get the values of the insert.
+        updates_before_commit: Option<poll::Guard> = None, "\"refuse\"" | "\"allow\"";
         /// The column that holds an event's type, for filters, contracts, registry subjects and CloudEvents. Defaults
         /// to `type`, or to `event_type` with the layout `walpost`.
         type_column: Option<Text> = None, "\"event_name\"" | "\"kind\"";

@@ -126,7 +126,8 @@ section! {
          migration has [copied from the outbox](outbox-details.md#replace-the-table-with-a-copy) need nothing. Insert \
          any other events again.";
     OUTBOX_UPDATED = "outbox_updated" (Lasting):
-        "Outbox rows are updated, and WAL mode publishes only their first values. Insert each row complete.";
+        "Outbox rows are updated, and WAL mode publishes only their first values. \
+         [Insert each event complete](writing.md#insert-each-event-complete).";
     OUTBOX_UPDATE_MOVES_ROW = "outbox_update_moves_row" (Lasting):
         "An update that moves a row to another partition publishes it again. Do not update the partition key.";
     OUTBOX_DELETES_PUBLISHED = "outbox_deletes_published": "The publication sends deletes, which the relay ignores.";

@@ -80,6 +80,8 @@ pub struct Mapping {
     pub names_schedule_column: bool,
     /// The columns that neither delay nor cancel a row, whatever their names suggest.
     pub ignored_columns: Vec<String>,
+    /// The user's decision whether a trigger keeps a transaction from changing an event that it has inserted.
+    pub refuses_early_updates: Option<bool>,
     /// The values that are read from inside JSON columns. Each hides a column with its name.
     pub json_fields: Vec<JsonField>,
     /// The names and values of the headers that every record gets.
@@ -144,6 +146,7 @@ impl Default for Mapping {
             wal_schedule_column: None,
             names_schedule_column: false,
             ignored_columns: Vec::new(),
+            refuses_early_updates: None,
             json_fields: Vec::new(),
             constant_headers: Vec::new(),
             is_keyless: false,

@@ -15,7 +15,8 @@ pub(crate) const PARTITIONED: &str = include_str!("../../../../migrations/0007_p
 pub(crate) const POLLED: &str = include_str!("../../../../migrations/0009_polling_outbox.sql");
 
 /// The triggers that walpost's functions and migrations put on an outbox or a partition.
-pub(crate) const TRIGGERS: [&str; 4] = ["walpost_order", "walpost_deleted", "walpost_truncated", "walpost_watch"];
+pub(crate) const TRIGGERS: [&str; 5] =
+    ["walpost_order", "walpost_deleted", "walpost_truncated", "walpost_updated", "walpost_watch"];
 
 /// How the names of poll mode's indexes end. They are recognized by that, so that the table can be renamed.
 pub(crate) const ID_INDEX: &str = "_walpost_id";

@@ -120,8 +120,8 @@ impl Function {
     /// The function of the triggers in releases up to 0.7.0.
     pub(crate) const EARLIER: &str = "record_removed_rows";
 
-    /// Matches that name, and those of these functions for any table.
-    pub(crate) const PATTERN: &str = "^((keep_order|keep_unsent)_[0-9a-f]{8}|record_removed_rows)$";
+    /// Matches that name, and for any table those of these functions and of WAL mode's trigger.
+    pub(crate) const PATTERN: &str = "^((keep_order|keep_unsent|keep_values)_[0-9a-f]{8}|record_removed_rows)$";
 
     /// Returns its name in the schema `walpost`.
     pub(crate) fn name(self, table: &TableName) -> String {

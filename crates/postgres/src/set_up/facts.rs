@@ -26,6 +26,7 @@ use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 use crate::objects::{Functions, RelayTable};
 use crate::own_records::outbox_records::OutboxRecords;
+use crate::set_up::update_guard;
 
 /// The first version that walpost supports.
 pub(super) const FIRST_VERSION: i32 = 140_000;
@@ -59,6 +60,8 @@ pub struct Facts {
     pub(super) no_room: Option<Problem>,
     /// The outboxes that are recorded for the slot.
     pub(super) recorded: Vec<TableName>,
+    /// The triggers against updates that the outboxes have.
+    pub(super) update_guards: BTreeMap<TableName, update_guard::Installed>,
     /// The existing schemas of the outboxes, and whether the role may create tables in each.
     pub(super) outbox_schemas: BTreeMap<String, bool>,
     pub(super) schema: Schema,
@@ -147,6 +150,7 @@ impl Facts {
             is_failover_slot: false,
             no_room: None,
             recorded: Vec::new(),
+            update_guards: BTreeMap::new(),
             outbox_schemas: BTreeMap::new(),
             schema: Schema::default(),
             relays: Relays::default(),
@@ -166,6 +170,10 @@ impl Facts {
         self.publications = inspect::publications_around(session, &wal.publications, &outboxes).await?;
         self.slot = inspect::slot_state(session, &wal.slot).await?;
         self.is_failover_slot = failover::look(session, &wal.slot).await?.is_failover_slot == Some(true);
+        for outbox in &wal.guarded {
+            let installed = update_guard::Installed::read(session, &outbox.table).await?;
+            self.update_guards.extend(installed.map(|installed| (outbox.table.clone(), installed)));
+        }
         if wal.records.is_some() {
             let records = OutboxRecords { session, slot: &wal.slot }.load().await?;
             self.recorded = records.into_iter().map(|record| record.columns.table).collect();

@@ -215,6 +215,7 @@ impl<'a> Planner<'a> {
         self.schema();
         // These steps come last, because they can lock the outboxes.
         if let Some(wal) = self.wanted.wal() {
+            self.update_guards(wal);
             self.publications(wal);
             self.slot(wal);
             self.records(wal);

@@ -15,7 +15,7 @@ use super::grants::hide_from_web_roles;
 use super::polled_table::NewTable;
 use super::script::comment;
 use super::step::without_semicolon;
-use super::{PollSource, Source, Wanted, enqueue, triggers};
+use super::{PollSource, Source, Wanted, enqueue, triggers, update_guard};
 use crate::admin::publication_sql;
 use crate::client::identifier::{SlotName, quote_identifier, quote_literal, quote_table};
 use crate::objects::functions::enqueue_name;
@@ -71,6 +71,10 @@ pub fn up(wanted: &Wanted, outbox: &TableName) -> Result<String, Box<Finding>> {
         && wanted.with_outbox
     {
         parts.push(triggers::for_short_migration(source));
+    }
+    let guarded = wanted.wal().and_then(|wal| wal.guarded.first());
+    if let Some(outbox) = guarded.filter(|outbox| wanted.with_outbox && update_guard::is_wanted_on_new_table(outbox)) {
+        parts.push(update_guard::for_short_migration(outbox));
     }
     Ok(format!("{}\n{}", comment(UP_HEADER), parts.join("\n")))
 }
@@ -132,6 +136,7 @@ pub fn down(wanted: &Wanted, outbox: &Outbox, relay: &str, slot: &SlotName, publ
         for trigger in Trigger::ALL {
             sql += &format!("{};\n", trigger.drop(outbox));
         }
+        sql += &format!("{};\n", update_guard::drop_trigger(outbox));
     }
     sql + &format!("{}{}DROP SCHEMA walpost;\n", drop_own_tables(), drop_functions(outbox, enqueue))
 }
@@ -189,8 +194,8 @@ fn unsent_guard(wanted: &Wanted, outbox: &TableName) -> String {
         )
     };
     let message = format!(
-        "first publish the unsent events, including any failed ones, or discard them with `TRUNCATE {table}`. \
-         Their number is "
+        "first publish the unsent events, including any failed ones, or discard them with \
+         `SET walpost.delete_unsent = on; TRUNCATE {table}`. Their number is "
     );
     sql + &format!(
         "SELECT CAST({} || count(*) AS integer)\nFROM {table} AS event WHERE {is_unsent} HAVING count(*) > 0;\n",
@@ -205,6 +210,7 @@ fn drop_own_tables() -> String {
 
 fn drop_functions(outbox: &TableName, enqueue: &str) -> String {
     let mut others = Function::ALL.map(|function| function.name(outbox)).to_vec();
+    others.push(update_guard::function_name(outbox));
     others.push(Function::EARLIER.to_owned());
     others.extend(Functions::Json.declaration().names.iter().map(|name| (*name).to_owned()));
     let names = enqueue::signatures(enqueue).into_iter().chain(others.iter().map(|name| format!("walpost.{name}")));

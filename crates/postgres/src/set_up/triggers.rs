@@ -3,7 +3,7 @@
 mod obstacles;
 pub mod state;
 
-use walpost_core::codes;
+use walpost_core::codes::{self, Code};
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::subject::Subject;
 use walpost_core::table::TableName;
@@ -91,7 +91,7 @@ pub(super) fn for_short_migration(source: &PollSource) -> String {
 }
 
 /// Moves each semicolon from the end of a line to the start of the next.
-fn with_leading_semicolons(body: &str) -> String {
+pub(super) fn with_leading_semicolons(body: &str) -> String {
     let mut parts = body.split(";\n");
     let mut moved = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -217,7 +217,12 @@ pub(super) fn install(table: &TableName, bodies: &Bodies, triggers: &[Trigger], 
             }
             statements.push(trigger.create(table));
         }
-        blocks.push(as_far_as_allowed(table, function, &statements.join(";\n")));
+        blocks.push(as_far_as_allowed(
+            table,
+            &function.name(table),
+            codes::POLL_TRIGGERS_OMITTED,
+            &statements.join(";\n"),
+        ));
     }
     if since == Since::FirstPoll {
         blocks.push(drop_unused_functions());
@@ -233,7 +238,7 @@ const SHOW_POLLERS: &str = "IF has_table_privilege(to_regclass('walpost.publishe
 END IF";
 
 /// The new owner of a function needs CREATE on its schema, but only for that moment.
-fn hand_over(function: &str) -> String {
+pub(super) fn hand_over(function: &str) -> String {
     format!(
         "IF lacks_create THEN EXECUTE 'GRANT CREATE ON SCHEMA walpost TO ' || table_owner; END IF;
 EXECUTE 'ALTER FUNCTION walpost.{function}() OWNER TO ' || table_owner;
@@ -243,8 +248,7 @@ IF lacks_create THEN EXECUTE 'REVOKE CREATE ON SCHEMA walpost FROM ' || table_ow
 
 /// The table works without its triggers, so a role that may not create them only gets a warning. The owner of an
 /// existing function could change it, and so run code as any writer.
-fn as_far_as_allowed(table: &TableName, function: Function, statements: &str) -> String {
-    let name = function.name(table);
+pub(super) fn as_far_as_allowed(table: &TableName, name: &str, warning: Code, statements: &str) -> String {
     let variables = format!(
         "    table_owner regrole := (SELECT relowner FROM pg_class WHERE oid = {});
     lacks_create boolean := NOT has_schema_privilege(table_owner, 'walpost', 'CREATE');",
@@ -257,12 +261,13 @@ fn as_far_as_allowed(table: &TableName, function: Function, statements: &str) ->
 END IF;
 {statements};
 EXCEPTION WHEN insufficient_privilege THEN
-    RAISE WARNING '[poll_triggers_omitted] cannot add a trigger to the outbox: %', SQLERRM"
+    RAISE WARNING '[{warning}] cannot add a trigger to the outbox: %', SQLERRM",
+        warning = warning.name()
     );
     do_block(&variables, &body)
 }
 
-fn dollar_quoted(body: &str) -> String {
+pub(super) fn dollar_quoted(body: &str) -> String {
     let mut quote = "$function$".to_owned();
     while body.contains(&quote) {
         quote.insert(1, '_');
@@ -271,7 +276,7 @@ fn dollar_quoted(body: &str) -> String {
 }
 
 /// Returns the statement that drops the role's trigger functions that have lost their triggers.
-fn drop_unused_functions() -> String {
+pub(super) fn drop_unused_functions() -> String {
     let statements = format!(
         "FOR unused IN SELECT oid FROM pg_proc
     WHERE pronamespace = to_regnamespace('walpost') AND proname ~ '{}'

@@ -84,6 +84,8 @@ pub struct WalSource {
     pub matching_tables: Vec<TableName>,
     /// The outboxes that get another table than Debezium's if they are created, each with its SQL.
     pub definitions: Vec<(TableName, String)>,
+    /// The outboxes whose [trigger against updates](super::update_guard) the plan installs, replaces or drops.
+    pub guarded: Vec<Outbox>,
     /// Whether new outboxes are partitioned by day.
     pub is_partitioned: bool,
     /// The outboxes to [record](crate::own_records::outbox_records).
@@ -102,6 +104,7 @@ impl WalSource {
             outboxes,
             matching_tables: Vec::new(),
             definitions: Vec::new(),
+            guarded: Vec::new(),
             is_partitioned: false,
             records: None,
         }

@@ -13,12 +13,15 @@ use walpost_postgres::{ConnectionSettings, Error};
 
 use super::state;
 use crate::operations::checking::schema_check::local_time;
+use crate::operations::checking::updates;
 use crate::operations::rows::tables::{find_column, usual_time_column};
 
 pub(super) struct Facts {
     pub(super) name: TableName,
     pub(super) table: Table,
     pub(super) has_rows: bool,
+    /// Whether WAL mode needs a decision about updates.
+    pub(super) is_updated: bool,
     /// The time zone of the writers' sessions, unless it is UTC.
     pub(super) default_zone: Option<String>,
     /// The integer column that a sequence fills.
@@ -54,7 +57,8 @@ impl Facts {
         let has_rows = inspect::has_rows(sql, &name).await.unwrap_or(false);
         let default_zone = local_time::default_zone(connection, &name).await?;
         let unique_uuids = discovery::unique_uuids(sql, &name).await?;
-        Ok(Self { name, table, has_rows, default_zone, serial, unique_uuids, statuses, sample })
+        let is_updated = !table.is_set_up_for_polling && updates::needs_decision(sql, &name).await?;
+        Ok(Self { name, table, has_rows, is_updated, default_zone, serial, unique_uuids, statuses, sample })
     }
 
     /// Returns the names of the columns that are not generated.

@@ -292,6 +292,12 @@ fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
     }
     zone(draft, outbox);
     ignored_columns(draft, outbox, request);
+    if facts.is_updated && !request.is_polling {
+        let text = "rows are updated, and WAL mode publishes each as it was inserted. With \"refuse\", a trigger fails a \
+                    transaction that changes an event that it has inserted. With \"allow\", its first values go out.";
+        draft.decide("updates", text);
+        draft.key("updates_before_commit", "refuse");
+    }
     if !mapping.json_fields.is_empty() {
         draft.section("[outbox.json_fields]", "");
         for (name, path) in &mapping.json_fields {

@@ -37,7 +37,7 @@ choice! {
 }
 
 choice! {
-    pub(in crate::config) enum UnsentDeletes ("`\"refuse\"` or `\"allow\"`") {
+    pub(in crate::config) enum Guard ("`\"refuse\"` or `\"allow\"`") {
         Refuse = "refuse",
         Allow = "allow",
     }
@@ -59,7 +59,7 @@ section! {
         /// What happens when the application deletes a row that is not published yet. With `refuse`, a trigger fails
         /// the statement. With `allow`, the event is lost. By default, walpost refuses, but asks first if something
         /// already deletes from an existing table. Run `walpost init` after a change.
-        unsent_deletes: Option<UnsentDeletes> = None, "\"allow\"" | "\"refuse\"";
+        unsent_deletes: Option<Guard> = None, "\"allow\"" | "\"refuse\"";
         /// What happens to a published row: `mark` sets its status to sent, and `delete` deletes it. Deleting is
         /// faster, but leaves nothing for `walpost reconcile` to compare.
         after_publish: AfterPublish = AfterPublish::Mark, "\"delete\"" | "\"mark\"";

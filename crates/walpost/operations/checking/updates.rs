@@ -3,20 +3,23 @@
 //! JPA inserts a placeholder to get the row's ID, and sets the payload before the commit. The statistics only count
 //! updates, so they cannot distinguish that from an earlier poller that marks rows. Both give about one update for
 //! each insert, which a corrected row does not. The relay compares the counters in windows, so that the warning ends
-//! soon after the updates do.
+//! soon after the updates do. A table with the [trigger](update_guard) needs none of that.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::problem::subject::Subject;
+use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::table::table_shape;
 use walpost_postgres::admin::repair::{self, Changes};
 use walpost_postgres::client::sql;
 use walpost_postgres::own_records::observation::Observation;
+use walpost_postgres::set_up::update_guard;
 
 use super::status_words::is_mark_name;
 use crate::config::Settings;
@@ -70,8 +73,21 @@ pub(crate) async fn record(sql: &sql::Session, settings: &Settings) -> Result<()
 pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let (_, windows) = read(sql, settings).await?;
     let mut findings = Vec::new();
-    for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
-        if windows.get(&table.to_string()).is_some_and(|window| window.is_updated) {
+    for Outbox { table, router } in settings.outboxes().iter() {
+        let is_updated = windows.get(&table.to_string()).is_some_and(|window| window.is_updated);
+        let wants_guard = router.mapping().refuses_early_updates == Some(true) && settings.pattern_of(table).is_none();
+        if !(is_updated || wants_guard) || is_guarded(sql, table).await? {
+            continue;
+        }
+        if wants_guard {
+            let message = "the table lacks the trigger for updates_before_commit = \"refuse\"";
+            findings.push(Finding::warning(
+                codes::OUTBOX_UPDATED,
+                Subject::outbox(table),
+                message,
+                Hint::as_owner("init"),
+            ));
+        } else {
             let message = "rows are updated after their insert, but WAL mode publishes each row as it was inserted, \
                            and a prune removes the later values";
             let hint = "insert each row with its final values, or use poll mode. If only an earlier relay marks the \
@@ -80,6 +96,28 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
         }
     }
     Ok(findings)
+}
+
+/// Returns the question of a first set-up, if the table's rows are often updated.
+pub(crate) async fn question(sql: &sql::Session, outbox: &Outbox) -> Result<Option<Finding>, PostgresError> {
+    if outbox.router.mapping().refuses_early_updates.is_some() || !needs_decision(sql, &outbox.table).await? {
+        return Ok(None);
+    }
+    let message = "the table's statistics show updates, and WAL mode publishes each row as it was inserted";
+    let hint = "in [[outbox]], set updates_before_commit = \"refuse\" to fail a transaction that changes an event that it has \
+                inserted, or \"allow\" to publish its first values. A previous relay's marks pass either way";
+    Ok(Some(Finding::error(codes::OUTBOX_UPDATED, Subject::outbox(&outbox.table), message, hint)))
+}
+
+/// Returns whether many of a table's rows have been updated, and no trigger has guarded it.
+pub(crate) async fn needs_decision(sql: &sql::Session, table: &TableName) -> Result<bool, PostgresError> {
+    let found = repair::outbox(sql, table).await?;
+    let is_updated = found.is_some_and(|found| Window::default().advanced(found.changes).is_updated);
+    Ok(is_updated && !is_guarded(sql, table).await?)
+}
+
+async fn is_guarded(sql: &sql::Session, table: &TableName) -> Result<bool, PostgresError> {
+    Ok(update_guard::Installed::read(sql, table).await?.is_some_and(|guard| guard.is_effective))
 }
 
 /// Returns the stored windows and the current ones.
@@ -91,7 +129,7 @@ async fn read(sql: &sql::Session, settings: &Settings) -> Result<(Windows, Windo
         let now = outbox.changes;
         let window = match stored.get(&table.to_string()) {
             Some(window) => *window,
-            None if now.updates == 0 => continue,
+            None if now.updates == 0 || is_guarded(sql, table).await? => continue,
             // The updates so far are probably those of an earlier relay, which may have stopped.
             None if has_mark(sql, table).await? => {
                 Window { inserts: now.inserts, updates: now.updates, is_updated: false }

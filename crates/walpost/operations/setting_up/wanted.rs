@@ -114,6 +114,9 @@ fn wal_source(settings: &Settings, caller: Caller, extras: &Extras) -> WalSource
     for outbox in settings.outboxes().iter().filter(|outbox| settings.has_walpost_layout(&outbox.table)) {
         source.definitions.push((outbox.table.clone(), polled_table_sql(outbox, &poll::Options::default())));
     }
+    if caller == Caller::Operator {
+        source.guarded = settings.outboxes().to_vec();
+    }
     if caller != Caller::Check {
         let outboxes = settings.all_outboxes().to_vec();
         let backfilled = Vec::from_iter(settings.backfills().iter().map(|backfill| backfill.table.clone()));

@@ -14,7 +14,7 @@ use crate::poll::sql::{Sql, with_partitions};
 use crate::poll::{self, Options, Statuses};
 use crate::set_up::access::foreign_code::{self, ForeignCode, Part};
 use crate::set_up::triggers::state::Triggers;
-use crate::set_up::{Caller, PollSource};
+use crate::set_up::{Caller, PollSource, update_guard};
 
 /// The SQLSTATE class of a value that its type rejects.
 const DATA_EXCEPTION: &str = "22";
@@ -48,6 +48,7 @@ pub(crate) struct PolledFacts {
     pub(crate) has_unnumbered_rows: bool,
     /// Another column than the ID that a sequence fills in the order of the inserts.
     pub(crate) plain_serial: Option<String>,
+    /// Whether an update fires a trigger. That of WAL mode runs as its own owner, and does not count.
     pub(crate) has_update_trigger: bool,
     /// Whether the ID's sequence starts above 1, as it does if setup has reserved numbers for the existing rows.
     has_reserved_ids: bool,
@@ -58,6 +59,8 @@ pub(crate) struct PolledFacts {
     /// Whether the role has the privileges that polling needs.
     pub(crate) may_poll: bool,
     pub(crate) has_row_security: bool,
+    /// Whether it has the trigger of WAL mode, although no publication has the table.
+    pub(crate) has_unused_update_guard: bool,
     pub(crate) has_default_autovacuum: bool,
     /// Whether the ID column has a sequence of its own.
     pub(crate) has_id_sequence: bool,
@@ -115,6 +118,7 @@ impl PolledFacts {
             facts.foreign_code = foreign_code::of_outbox(session, table).await?;
             facts.partitions = partitions(session, table).await?;
             facts.triggers = Some(Triggers::read(session, source, shape).await?);
+            facts.has_unused_update_guard = has_unused_update_guard(session, table).await?;
             facts.read_unfit_indexes(session, &Sql::new(&source.outbox, options, Some(shape))).await?;
         }
         // Testing a status runs the column's constraints.
@@ -188,7 +192,9 @@ impl PolledFacts {
                      WHERE name <> $2 AND fills_column AND seqincrement = 1 AND seqcache = 1 AND NOT seqcycle)
                         AS plain_serial,
                     EXISTS (SELECT FROM pg_trigger WHERE tgrelid IN ({tables})
-                                AND NOT tgisinternal AND tgtype & 16 = 16) AS has_update_trigger
+                                AND NOT tgisinternal AND tgtype & 16 = 16
+                                AND NOT (tgname = 'walpost_updated' AND tgqual IS NULL
+                                    AND (SELECT prosecdef FROM pg_proc WHERE oid = tgfoid))) AS has_update_trigger
              FROM pg_class AS outbox
              WHERE oid = {oid}",
             tables = with_partitions(table),
@@ -215,6 +221,18 @@ pub(in crate::set_up) async fn was_polled(session: &Session, table: &TableName) 
         TableAccess::Denied => format!("pg_attribute WHERE attrelid = {} AND attisdropped", oid_of(table)),
     };
     session.query_value(&format!("SELECT EXISTS (SELECT FROM {evidence})"), &[]).await
+}
+
+async fn has_unused_update_guard(session: &Session, table: &TableName) -> Result<bool, Error> {
+    if update_guard::Installed::read(session, table).await?.is_none() {
+        return Ok(false);
+    }
+    let query = format!(
+        "SELECT NOT EXISTS (SELECT FROM pg_publication AS p, LATERAL ({}) AS published WHERE published.relid IN ({}))",
+        published_tables("true"),
+        with_partitions(table)
+    );
+    session.query_value(&query, &[]).await
 }
 
 async fn unidentified(session: &Session, table: &TableName, options: &Options) -> Result<Option<Unidentified>, Error> {

@@ -1,4 +1,4 @@
-//! Plans the missing outboxes of WAL mode.
+//! Plans the missing outboxes of WAL mode, and their triggers.
 
 use walpost_core::codes;
 use walpost_core::problem::finding::Finding;
@@ -14,7 +14,7 @@ use crate::objects::outboxes::{DEBEZIUM, PARTITIONED, for_table};
 use crate::objects::{Functions, Object};
 use crate::set_up::grants::hide_from_web_roles;
 use crate::set_up::step::without_semicolon;
-use crate::set_up::{Action, Step, WalSource};
+use crate::set_up::{Action, Step, WalSource, update_guard};
 
 impl Planner<'_> {
     pub(super) fn wal_outboxes(&mut self, wal: &WalSource) {
@@ -48,6 +48,38 @@ impl Planner<'_> {
         }
     }
 
+    /// Plans the trigger of each outbox. An existing table gets it only if the file asks for it.
+    pub(super) fn update_guards(&mut self, wal: &WalSource) {
+        if self.facts.is_assumed || !(self.facts.schema.exists || self.plan.creates(&Object::Schema)) {
+            return;
+        }
+        for outbox in &wal.guarded {
+            let table = &outbox.table;
+            let is_new = self.plan.creates(&Object::Outbox(table.clone()));
+            let is_owned =
+                self.facts.table(table).is_some_and(|shape| shape.is_owned && matches!(shape.kind, 'r' | 'p'));
+            let installed = self.facts.update_guards.get(table);
+            let is_wanted = outbox.router.mapping().refuses_early_updates.unwrap_or(is_new || installed.is_some());
+            let (description, sql) = match installed {
+                _ if !(is_new || is_owned) => continue,
+                Some(_) if !is_wanted => ("drops the trigger against updates from", update_guard::uninstall(table)),
+                Some(installed) if installed.fits(outbox) => continue,
+                _ if is_wanted => ("adds the trigger against updates to", update_guard::install(outbox)),
+                _ => continue,
+            };
+            // New writers queue behind a waiting lock.
+            let sql = if is_new { sql } else { format!("SET LOCAL lock_timeout = '500ms';\n{sql}") };
+            let description = format!("{description} {table}");
+            self.add(Step::new(Action::Alter, Object::Outbox(table.clone()), description, &sql).optional());
+        }
+    }
+
+    /// Returns the trigger's statement for a migration, in which only the step that creates a table knows that it is new.
+    fn update_guard_in_migration(&self, table: &TableName) -> Option<String> {
+        let outbox = self.wanted.wal()?.guarded.iter().find(|outbox| outbox.table == *table)?;
+        (self.facts.is_assumed && update_guard::is_wanted_on_new_table(outbox)).then(|| update_guard::install(outbox))
+    }
+
     /// Returns whether a missing outbox is to be created, and otherwise reports it.
     pub(super) fn may_create_outbox(&mut self, inspected: &InspectedTable) -> bool {
         let table = &inspected.subject.table;
@@ -71,7 +103,10 @@ impl Planner<'_> {
     /// `details` follows the table's name in the step's description.
     pub(super) fn create_outbox(&mut self, table: &TableName, details: &str, sql: &str, recipient: Option<&str>) {
         let quoted = quote_table(table);
-        let statements = format!("{};\n{}", without_semicolon(sql), hide_from_web_roles(table));
+        let mut statements = format!("{};\n{}", without_semicolon(sql), hide_from_web_roles(table));
+        if let Some(guard) = self.update_guard_in_migration(table) {
+            statements += &format!(";\n{guard}");
+        }
         let description = format!("the outbox table {table}{details}");
         let step = Step::new(Action::Create, Object::Outbox(table.clone()), description, &statements)
             .adding_table(table.clone(), sql)

@@ -25,7 +25,7 @@ use crate::set_up::facts::polled::PolledFacts;
 use crate::set_up::polled_table::{AUTOVACUUM, NewTable};
 use crate::set_up::step::{Execution, Lock};
 use crate::set_up::triggers::state::Change;
-use crate::set_up::{Action, Caller, PollSource, Source, Step, triggers};
+use crate::set_up::{Action, Caller, PollSource, Source, Step, triggers, update_guard};
 
 /// The plan for an existing table.
 struct TablePlanner<'a> {
@@ -135,6 +135,11 @@ impl TablePlanner<'_> {
         self.check_statuses();
         self.indexes();
         self.check_privileges(role);
+        if self.facts.has_unused_update_guard && self.shape.is_owned {
+            let description = format!("drops the trigger of WAL mode from {}", self.outbox.table);
+            let sql = update_guard::uninstall(&self.outbox.table);
+            self.plan.steps.push(self.alteration(Lock::All, &description, &sql).optional());
+        }
         if self.facts.has_default_autovacuum && self.shape.is_owned {
             let description = "makes autovacuum run after 50,000 published rows, whatever the table's size";
             let sql = format!("ALTER TABLE {} SET ({AUTOVACUUM})", quote_table(&self.outbox.table));

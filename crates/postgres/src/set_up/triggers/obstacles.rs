@@ -20,7 +20,7 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
         parts AS (SELECT pg_class.*, owner FROM pg_class, outbox WHERE oid IN ({tables}))
     SELECT concat('the trigger ', quote_ident(tgname), ' would fire on its update') FROM pg_trigger
     WHERE tgrelid IN ({tables}) AND tgtype & 16 = 16 AND tgenabled IN ('O', 'A') AND NOT tgisinternal
-        AND tgname <> 'walpost_watch'
+        AND tgname NOT IN ('walpost_watch', 'walpost_updated')
         AND NOT ({BEFORE_EACH_UPDATE}
             AND EXISTS (SELECT FROM outbox, pg_proc WHERE pg_proc.oid = tgfoid AND pg_has_role(proowner, owner, 'USAGE')))
         AND (cardinality(tgattr::int2[]) = 0

@@ -169,6 +169,8 @@ impl Conversion<'_> {
             mapping.wal_schedule_column = Some(configured.map_or("next_attempt_at", |(_, name)| name).to_owned());
             mapping.names_schedule_column = configured.is_some();
         }
+        mapping.refuses_early_updates =
+            section.updates_before_commit.value.map(|guard| guard == raw::poll::Guard::Refuse);
         mapping.ignored_columns = section.ignored_columns.value.clone().map(|names| names.0).unwrap_or_default();
         mapping.schema_header = self.column(&section.schema_header);
         if mapping.schema_header.as_deref() == Some("id") {

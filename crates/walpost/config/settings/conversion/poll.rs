@@ -64,8 +64,8 @@ impl Conversion<'_> {
         options.deletes = section.after_publish.value == AfterPublish::Delete;
         options.orders_at_commit = section.order_at_commit.value;
         options.unsent_deletes = section.unsent_deletes.value.map(|choice| match choice {
-            raw::poll::UnsentDeletes::Refuse => UnsentDeletes::Refuse,
-            raw::poll::UnsentDeletes::Allow => UnsentDeletes::Allow,
+            raw::poll::Guard::Refuse => UnsentDeletes::Refuse,
+            raw::poll::Guard::Allow => UnsentDeletes::Allow,
         });
         let (limits, retry, dead_letter) = shared?;
         let settings = &mut options.settings;
