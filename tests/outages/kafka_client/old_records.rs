@@ -187,7 +187,8 @@ fn a_named_timestamp_is_replaced_after_half_a_week_if_the_retention_is_unreadabl
     insert(&rig, "old", "3 days", &[32]);
     insert(&rig, "old", "4 days", &[32]);
     rig.catch_up();
-    let records = rig.consumer().read_count(2, LIMIT).unwrap();
+    let mut consumer = rig.consumer();
+    let records = consumer.read_count(2, LIMIT).unwrap();
     assert_eq!(
         Vec::from_iter(records.iter().map(|record| record.header("walpost-timestamp").is_some())),
         [false, true]
