@@ -127,6 +127,8 @@ fn suggested_commands_come_from_hints() {
         "enqueue.rs",
         "enqueue/insert.rs",
         "plan/publications.rs",
+        // The error of a migration.
+        "own_records/outbox_records.rs",
         // Reasons that are stored with a dead letter. `dlq show` adds the file.
         "router/binding.rs",
         "dlq/fetch.rs",

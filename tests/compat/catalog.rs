@@ -54,11 +54,12 @@ impl Setup {
 
     /// Up to version 0.8.0, a new polled table was ordered by its primary key.
     fn with_own_id(&self, released: &BTreeSet<String>) -> BTreeSet<String> {
+        let owner = if self.has_outbox { "orders" } else { OWNER };
         let mut lines = BTreeSet::from([
             "table public.outbox: column walpost_id bigint NOT NULL IDENTITY".to_owned(),
             "table public.outbox: CREATE UNIQUE INDEX outbox_walpost_id ON public.outbox USING btree (walpost_id)"
                 .to_owned(),
-            format!("sequence public.outbox_walpost_id_seq: owner {OWNER}"),
+            format!("sequence public.outbox_walpost_id_seq: owner {owner}"),
         ]);
         if self.arguments.contains(&"--grant-to") {
             for column in ["id", "walpost_id"] {
@@ -89,7 +90,11 @@ impl Setup {
                     released.retain(|line| !is_trigger_code(line));
                     catalog.retain(|line| !is_trigger_code(line));
                 }
-                if *mode == "poll" && !self.has_outbox && !text.contains("walpost_id") {
+                if *mode == "wal" && !self.has_outbox && !text.contains("keep_values") {
+                    let trigger: Vec<String> = catalog.extract_if(.., |line| line.contains("keep_values")).collect();
+                    assert_eq!(trigger.len(), 3, "a new table has the trigger against updates: {trigger:#?}");
+                }
+                if *mode == "poll" && !text.contains("walpost_id") {
                     released = self.with_own_id(&released);
                 }
                 let missing = &released - &catalog;

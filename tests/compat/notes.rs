@@ -105,7 +105,9 @@ fn assert_older_rows_are_sent(fixture: &Fixture) {
 
 fn assert_confirmation_applies(fixture: &Fixture) {
     for is_kept in [true, false] {
-        let rig = restore_polling(&fixture.confirmed);
+        let mut rig = restore_polling(&fixture.confirmed);
+        // The table has a serial ID, and a first start needs a decision about that.
+        rig.configure(|config| config.set("poll", "order_at_commit", "false"));
         rig.sql(CREATE_SLOT);
         if !is_kept {
             rig.sql("DELETE FROM walpost.destination WHERE sink = ''");

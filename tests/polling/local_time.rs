@@ -116,12 +116,23 @@ fn record_timestamp_of_wal_mode_changes_only_with_the_key() {
     assert_eq!(publish(&rig, 2), Some(NOON_UTC - 2 * 3_600_000));
 }
 
+/// Leaves a relay as an earlier release has set it up, without `time_zone`.
+fn publish_before_the_question(rig: &mut Rig) {
+    let without_zone = rig.config.clone();
+    rig.configure(|config| config.outbox_key("time_zone", r#""UTC""#));
+    rig.init();
+    rig.catch_up();
+    rig.configure(|_| without_zone);
+}
+
 #[test]
-fn wal_mode_warns_about_the_zone_of_a_writing_role() {
+fn a_published_relay_without_a_zone_is_warned_about_that_of_a_writing_role() {
     let mut rig = streaming_rig("wal_local_warning");
     let role = rig.database.name().to_owned();
     set_database_zone(&rig, "UTC");
     rig.sql(&format!("CREATE ROLE {role}; ALTER ROLE {role} SET TimeZone = 'Europe/London'"));
+    rig.call(&["init"]).assert_said(4, &["[time_zone_unset] … created_at"]);
+    publish_before_the_question(&mut rig);
     assert!(!rig.call(&["init"]).output.contains("time_zone_unset"));
     rig.sql(&format!("GRANT INSERT ON outbox TO {role}"));
     for command in ["init", "check"] {

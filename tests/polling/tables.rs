@@ -23,6 +23,7 @@ fn table_with_its_own_names_and_enums_needs_only_the_printed_sql() {
            INSERT INTO outbox (order_no, body) SELECT n % 3, n FROM generate_series(1, 100) AS n;
            UPDATE outbox SET "State" = 'DONE' WHERE pos <= 10; UPDATE outbox SET kind = 'not valid' WHERE pos = 100"#,
     );
+    rig.configure(|config| config.outbox_key("time_zone", "'UTC'"));
     rig.set("poll", "columns", r#"{ last_error = "status", status = "State" }"#);
     rig.call(&["init"]).assert_said(4, &["[poll_column_type] … status"]);
     rig.set(

@@ -129,7 +129,8 @@ fn existing_tables_get_the_same_from_the_script() {
         CREATE TABLE outbox (aggregate_type text, aggregate_id text, event_type text, payload jsonb, created_at timestamptz);
         INSERT INTO outbox VALUES ('order', '1', 'T', '{}', now())";
     let change = |config: Config| config.outbox_key("json_fields", "{ aggregate_id = 'payload:$.id' }");
-    Pair { postgres, mode: "poll", role: "postgres", change }.assert_same_result(old_table, &["--grant-to", "relay"]);
+    Pair { postgres, mode: "poll", role: "postgres", change }
+        .assert_same_result(old_table, &["--grant-to", "relay", "--older-rows", "send"]);
 
     let other_service = "CREATE SCHEMA billing AUTHORIZATION billing";
     let change = |config: Config| config.outbox("billing.outbox", &[]).outbox_key("enqueue_function", "'enqueue_bill'");

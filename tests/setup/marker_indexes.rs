@@ -19,7 +19,9 @@ const ONE_WAITING_ROW: &str = "(aggregateid) WHERE published_at IS NULL";
 fn outbox_rig(label: &str) -> Rig {
     let mut rig = Rig::empty(label);
     rig.add_table("public.outbox", "events", &[]);
-    rig.configure(|config| config.outbox_key("layout", "'debezium'"));
+    rig.configure(|config| {
+        config.outbox_key("layout", "'debezium'").outbox_key("ignored_columns", "['deleted_at', 'expires_at']")
+    });
     rig
 }
 
@@ -58,7 +60,7 @@ enum Report {
 
 #[track_caller]
 fn assert_report(rig: &Rig, expected: Report, case: &str) {
-    let ended = call(rig, "init --dry-run");
+    let ended = rig.set_up(&["--dry-run"]);
     let code = if expected == Report::Refusal { 4 } else { 0 };
     assert_eq!((ended.code(), mentions_index(&ended)), (Some(code), expected != Report::Nothing), "{case}: {ended:?}");
 }

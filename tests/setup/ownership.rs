@@ -321,9 +321,9 @@ fn an_administrator_numbers_no_rows_beside_an_update_trigger() {
          INSERT INTO outbox VALUES ('order', '1', 'T', '7', now());
          CREATE TRIGGER spy BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION spy()",
     );
-    server.call("postgres", "init").assert_said(4, &["[foreign_code] … numbering", "table's owner"]);
+    server.call("postgres", "init --older-rows send").assert_said(4, &["[foreign_code] … numbering", "table's owner"]);
     server.sql("app", "CREATE OR REPLACE TRIGGER spy BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION spy()");
-    server.call("postgres", "init").assert_said(0, &["numbers the rows"]);
+    server.call("postgres", "init --older-rows send").assert_said(0, &["numbers the rows"]);
     assert_eq!(server.sql("app", "SELECT count(*) FROM runs"), ["0"]);
 }
 

@@ -79,7 +79,7 @@ pub(super) fn assert_published(shop: &Ordinary, digits: impl IntoIterator<Item =
 
 #[test]
 fn it_has_only_plain_statements_and_fails_when_used_twice() {
-    for (mode, most_lines) in [(Mode::Wal, 36), (Mode::Poll, 136)] {
+    for (mode, most_lines) in [(Mode::Wal, 58), (Mode::Poll, 136)] {
         let shop = empty(mode);
         let up = sql_of(&shop, &UP);
         assert!(up.lines().count() <= most_lines && !up.contains("IF NOT EXISTS"), "{up}");
@@ -282,7 +282,9 @@ fn switching_modes_changes_neither_the_insert_nor_the_record() {
     write(&shop, 1);
 
     shop.configure(|_| in_poll_mode.clone()).unwrap();
-    shop.call_as(Role::Owner, &["init", "--grant-to", "walpost"]).unwrap().assert_success();
+    let refused = shop.call_as(Role::Owner, &["init", "--grant-to", "walpost"]).unwrap();
+    refused.assert_said(4, &["[poll_rows_pending]"]);
+    shop.call_as(Role::Owner, &["init", "--older-rows", "send", "--grant-to", "walpost"]).unwrap().assert_success();
     shop.configure(|_| in_wal_mode.clone()).unwrap();
     shop.sql(Role::Owner, mark).unwrap();
     write(&shop, 2);

@@ -85,7 +85,7 @@ fn payload_in_a_large_object_is_an_error() {
 #[test]
 fn small_table_without_an_index_is_sorted_by_its_time() {
     let mut rig = rig("trial_sorted", &table("serial, created_at timestamptz DEFAULT now()", ""));
-    rig.configure(Config::stdout);
+    rig.configure(|config| config.stdout().outbox_key("updates_before_commit", "'allow'"));
     insert(&rig, "order", 300);
     insert(&rig, "not valid", 200);
     rig.sql("UPDATE outbox SET meta = NULL WHERE aggregatetype = 'order'");

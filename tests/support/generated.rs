@@ -50,7 +50,8 @@ impl Generated {
         let source = format!("[source]\nslot = \"{}\"", rig.database.name());
         let file = file.join("\n").replace("[source]", &source);
         rig.walpost.configure_as(&format!("{file}\n[sink]\ntype = \"stdout\"\n[http]\nlisten = \"off\"\n")).unwrap();
-        let ended = rig.set_up(&[]);
+        let is_polling = file.contains("mode = \"poll\"");
+        let ended = rig.set_up(if is_polling { &["--older-rows", "send"] } else { &[] });
         assert_eq!(ended.code(), Some(0), "{file}\n{}\n{}", ended.output, ended.log);
     }
 }

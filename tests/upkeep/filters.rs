@@ -55,6 +55,7 @@ fn filtered_rows_do_not_become_published_when_the_filter_is_removed() {
     rig.sql(ROWS);
     rig.catch_up();
     rig.add_table("public.events", "all", &[]);
+    rig.confirm(&call(&rig, "run --drain").log).assert_success();
     prune_published(&rig).assert_said(4, &["[prune_unproven]"]);
     rig.catch_up().assert_said(0, &["[rows_unproven]"]);
     prune_published(&rig).assert_said(0, &["removed 0 rows"]);

@@ -27,7 +27,7 @@ use crate::client::context::{Context, MISADVERTISED, NEVER_ANSWERED};
 use crate::client::topic_configs::{alter_command, value_of};
 use crate::client::{Client, creation_problem, release, topic_configs};
 use crate::producer::is_legal_topic;
-use crate::producer::partition_counts::fetch_count;
+use crate::producer::partition_counts::{fetch_count, was_never_written};
 use crate::settings::Settings;
 
 /// The time limit for the whole check.
@@ -122,14 +122,23 @@ pub async fn ask_cluster_id(settings: &Settings) -> Option<String> {
     answer.await.ok().flatten()
 }
 
-/// Returns the partition counts of those topics that the brokers describe within a few seconds.
-pub async fn current_partitions(settings: &Settings, topics: Vec<String>) -> BTreeMap<String, usize> {
+/// Returns the partition counts of those topics that have more than their keys use, as far as the brokers describe them
+/// within a few seconds. It leaves out a recreated topic, whose count the producer adopts by itself.
+pub async fn higher_counts(settings: &Settings, for_keys: BTreeMap<String, usize>) -> BTreeMap<String, usize> {
     let read_only = settings.with("allow.auto.create.topics", "false");
     let look_up = move || {
         let client = Client::new(&read_only, Context::quiet(&read_only)).ok()?;
         let deadline = Instant::now() + LIMIT_WHEN_DOWN;
-        let topics = topics.into_iter().take_while(|_| Instant::now() < deadline);
-        Some(topics.filter_map(|topic| fetch_count(&client, &topic).ok().map(|count| (topic, count))).collect())
+        let mut higher = BTreeMap::new();
+        for (topic, used) in for_keys.into_iter().take_while(|_| Instant::now() < deadline) {
+            if let Ok(count) = fetch_count(&client, &topic)
+                && count > used
+                && !was_never_written(&client, &topic, used)
+            {
+                higher.insert(topic, count);
+            }
+        }
+        Some(higher)
     };
     tokio::task::spawn_blocking(look_up).await.ok().flatten().unwrap_or_default()
 }

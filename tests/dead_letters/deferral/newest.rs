@@ -158,6 +158,7 @@ fn filter_ends_the_wait_for_a_route_that_nobody_needs() {
     write_late(&shop, "k", &["1", "2"]);
     run_until_open(&shop, 2);
     shop.rig.configure(|config| config.outbox_key("exclude_routes", "['late']"));
+    shop.rig.confirm(&shop.rig.call(&["run"]).log).assert_success();
     let relay = shop.rig.start();
     await_open(&shop, 0);
     relay.wait_for_log("[dlq_rows_filtered]", LIMIT).unwrap();

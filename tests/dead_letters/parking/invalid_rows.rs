@@ -106,7 +106,7 @@ fn rejected_timestamp_dead_letters_the_row_but_null_does_not() {
             ("table.field.event.timestamp", "at"),
             ("table.field.event.key", "id"),
         ];
-        config.outbox("public.dated", &options)
+        config.outbox("public.dated", &options).set("sink", "keep_timestamps", "true")
     });
     let topic = rig.topic("order");
     shared_kafka().create_topic_with(&topic, 1, &[("message.timestamp.before.max.ms", "3600000")]).unwrap();

@@ -319,9 +319,10 @@ fn config(database: &Database, case: &Case) -> Config {
 /// Adds a case's outboxes to the configuration.
 pub(super) fn with_outboxes(config: Config, case: &Case) -> Config {
     let (router, connect) = (case.router.clone(), case.connect());
-    case.outboxes()
-        .into_iter()
-        .fold(config, |config, table| config.outbox(table, &pairs(&router)).connect(&pairs(&connect)))
+    case.outboxes().into_iter().fold(config, |config, table| {
+        // Debezium reads a time without a zone as UTC.
+        config.outbox(table, &pairs(&router)).connect(&pairs(&connect)).outbox_key("time_zone", "'UTC'")
+    })
 }
 
 fn pairs(options: &Options) -> Vec<(&str, &str)> {

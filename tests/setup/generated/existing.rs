@@ -103,6 +103,7 @@ fn local_times_that_are_hours_ahead_cause_a_warning() {
          INSERT INTO outbox VALUES (1, 'order', '1', '{{}}', now() AT TIME ZONE 'Asia/Seoul')"
     ));
     rig.configure(|config| config.stdout().outbox("public.outbox", &[("table.field.event.timestamp", "created_at")]));
+    rig.configure(|config| config.outbox_key("time_zone", "'UTC'"));
     rig.init();
     rig.call(&["check"]).assert_said(0, &["warning: [rows_dated_ahead]", "set time_zone"]);
     rig.configure(|config| config.outbox_key("time_zone", "'Asia/Seoul'"));
@@ -120,7 +121,8 @@ fn poll_mode_numbers_a_partitioned_table_for_every_writer() {
              INSERT INTO outbox (aggregatetype, aggregateid, payload) SELECT 'order', '7', '1' FROM generate_series(1, {rows})"
         );
         shop.sql(Role::Owner, &create).unwrap();
-        shop.call_as(Role::Administrator, &["init", "--grant-to", "walpost"]).unwrap().assert_success();
+        let init = ["init", "--grant-to", "walpost", "--older-rows", "send"];
+        shop.call_as(Role::Administrator, &init).unwrap().assert_success();
         for table in ["outbox", "outbox_all"] {
             let insert =
                 format!("INSERT INTO {table} (aggregatetype, aggregateid, payload) VALUES ('order', '7', '1')");

@@ -220,13 +220,14 @@ fn added_columns_work_for_a_row_that_fails() {
 }
 
 #[test]
-fn wal_mode_warns_about_a_column_that_would_delay_a_row() {
+fn wal_mode_asks_about_a_column_that_would_delay_a_row() {
     let rig = Rig::empty("new_delay");
     create(&rig, "deliver_after timestamptz", &["now()"]);
     let generated = generate(&rig, &[]);
-    assert!(generated.log.says("warning: [column_ignored] … deliver_after"), "{}", generated.log);
+    assert_eq!(generated.decisions(), ["ignored_columns"]);
+    generated.assert_has(&[r#"ignored_columns = ["deliver_after"]"#]);
     create(&rig, "source text", &["'shop'"]);
-    assert!(!generate(&rig, &[]).log.says("[column_ignored]"));
+    assert_eq!(generate(&rig, &[]).decisions(), [""; 0]);
 }
 
 #[test]

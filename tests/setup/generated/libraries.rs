@@ -40,7 +40,11 @@ impl Case {
                 continue;
             }
             generated.assert_has(&["walpost man --read libraries"]);
-            assert_eq!(generated.decisions().len(), usize::from(file == File::Undecided), "{}", generated.file);
+            let (columns, others): (Vec<_>, Vec<_>) =
+                generated.decisions().into_iter().partition(|key| *key == "ignored_columns");
+            let may_delay = ["expir", "available_at"].iter().any(|part| self.sql.to_lowercase().contains(part));
+            assert_eq!(columns.len(), usize::from(may_delay), "{}", generated.file);
+            assert_eq!(others.len(), usize::from(file == File::Undecided), "{}", generated.file);
             assert!(generated.log.contains(self.topic), "{}", generated.log);
             generated.init(&rig);
             let records = if option == "--poll" { polled(&rig, 1) } else { streamed(&rig) };
@@ -278,7 +282,7 @@ fn the_rows_show_how_a_library_is_used() {
     let rig = Rig::empty("library_variants");
     rig.sql(SYMFONY);
     rig.sql(r#"UPDATE messenger_messages SET body = 'O:36:\"Symfony\\Component\\Messenger\\Envelope\":2:{}', headers = '[]'"#);
-    generate(&rig, &[]).assert_decisions(&rig, &["library"]);
+    generate(&rig, &[]).assert_decisions(&rig, &["library", "ignored_columns"]);
 
     rig.sql(
         r#"CREATE TABLE watermill_queue ("offset" serial PRIMARY KEY, uuid varchar(36), payload bytea, metadata json,

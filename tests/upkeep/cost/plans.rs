@@ -40,6 +40,8 @@ fn migrations_and_a_reset_of_the_pool_fail_no_read() {
 fn a_poller_works_without_plpgsql() {
     let receiver = Webhook::start().unwrap();
     let mut shop = Shop::open("poll", &receiver, receiver.port());
+    // A first start would ask for the triggers, which go with the language.
+    shop.call("run --drain").assert_success();
     shop.write(20, "n");
     shop.rig.sql("DROP EXTENSION plpgsql CASCADE");
     shop.call("run --drain").assert_success();
@@ -74,6 +76,7 @@ fn a_poller_sends_no_execute_through_a_pooler() {
     let name = shop.rig.database.name().to_owned();
     let pooler = PgBouncer::start(shop.rig.database.endpoint()).unwrap();
     shop.set("source", "url", &toml_string(&pooler.url(&name)));
+    shop.set("poll", "order_at_commit", "false");
     // The trigger sees the whole query that marks a row.
     shop.rig.sql(
         "CREATE TABLE queries (query text);

@@ -86,7 +86,7 @@ section! {
     COLUMN_NOT_GUESSED = "column_not_guessed":
         "`config new` cannot know a column, a topic, or which rows are published. Follow the `DECIDE` comment in its \
          output.";
-    COLUMN_UNDECIDED = "column_undecided":
+    COLUMN_UNDECIDED = "column_undecided" (Lasting):
         "A column seems to delay or cancel a row. \
          [Say what it means](outboxes.md#columns-that-delay-or-cancel-a-row) before the first set-up.";
     OUTBOX_NOT_PUBLISHABLE = "outbox_not_publishable":

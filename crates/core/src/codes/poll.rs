@@ -54,8 +54,8 @@ section! {
     POLL_MARK_SKIPPED = "poll_mark_skipped":
         "A trigger or rule skips the relay's update or delete. Correct it; the relay retries.";
     POLL_ROWS_PENDING = "poll_rows_pending" (Lasting):
-        "A new status column would make the existing rows pending. Decide with `walpost init --older-rows`, or name the \
-         table's own column as the status.";
+        "A new status column would make the existing rows pending. Decide with the option `--older-rows` of `init`, or name \
+         the table's own column as the status.";
     POLL_SEQUENCE_CACHED = "poll_sequence_cached" (Lasting):
         "The ID sequence caches values, which breaks the order. Set `CACHE 1`.";
     POLL_SLOT_UNUSED = "poll_slot_unused" (Lasting): "A slot from WAL mode still retains WAL. Drop it.";

@@ -311,7 +311,7 @@ fn settle(
 
 /// Returns whether the first partitions of a topic have never had a record, so that no key can overtake one. Offsets
 /// begin again only if a topic is recreated.
-fn was_never_written(client: &Client, topic: &str, partitions: usize) -> bool {
+pub(crate) fn was_never_written(client: &Client, topic: &str, partitions: usize) -> bool {
     let is_new = |partition| client.client().fetch_watermarks(topic, partition, TIMEOUT).is_ok_and(|(_, end)| end == 0);
     (0..).take(partitions).all(is_new)
 }

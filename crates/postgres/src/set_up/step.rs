@@ -30,6 +30,8 @@ pub struct Step {
 pub enum Action {
     /// Creates it.
     Create,
+    /// Adds a part to the object that an earlier step has created.
+    Complete,
     /// Changes or replaces it.
     Alter,
     /// Drops it.

@@ -15,7 +15,8 @@ impl Summary {
         for step in steps {
             match (step.action, &step.object) {
                 (Action::Create, Object::Table(_)) => self.name_own_tables(),
-                (Action::Create, Object::Schema) | (Action::HandOver | Action::Grant | Action::Record, _) => {}
+                (Action::Create, Object::Schema)
+                | (Action::Complete | Action::HandOver | Action::Grant | Action::Record, _) => {}
                 (Action::Create, _) => report!("Creating {}", step.description),
                 (Action::Drop, _) if let Some(object) = step.description.strip_prefix("drops ") => {
                     report!("Dropping {object}");

@@ -48,7 +48,9 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
         ("[redaction]", "encryption_key_file") => &[PATH, ("[[outbox.redact]]", "action = \"encrypt\"")],
         ("[redaction]", _) => &[PATH, ("[[outbox.redact]]", "action = \"hash\"")],
         ("[sink]", "kafka") => &[("[sink]", "type = \"kafka\"")],
-        ("[sink]", "topic_creation") | ("[reconcile]", "interval_ms") => prerequisites("[dead_letter]", "store"),
+        ("[sink]", "topic_creation" | "keep_timestamps") | ("[reconcile]", "interval_ms") => {
+            prerequisites("[dead_letter]", "store")
+        }
         _ => &[],
     }
 }
@@ -182,8 +184,16 @@ fn documented_defaults_match_omitted_keys() {
         for key in section.keys.iter().filter(|key| key.default != "none") {
             let text = sample(&section, key, &key.default).replace("postgres://u@h/d", "postgres://walpost@db/app");
             let omitted = text.replace(&format!("{} = {}\n", key.name, key.default), "");
-            let has_context = ["drop_slot", "id_is_unique", "aws_iam", "google_iam", "merge_payload", "time_format"]
-                .contains(&key.name)
+            let has_context = [
+                "drop_slot",
+                "id_is_unique",
+                "aws_iam",
+                "google_iam",
+                "merge_payload",
+                "time_format",
+                "keep_timestamps",
+            ]
+            .contains(&key.name)
                 || section.header.contains('.');
             let expected = if has_context { parse_fake(&omitted).unwrap().settings } else { minimal.clone() };
             assert_eq!(parse_fake(&text).unwrap().settings, expected, "{} {}", section.header, key.name);

@@ -152,14 +152,12 @@ pub(crate) async fn synchronize(sql: &sql::Session, settings: &Settings) -> Resu
 pub(crate) async fn added(settings: &Settings, stored: &Counts) -> Vec<Added> {
     let current = match settings.kafka().filter(|_| !stored.is_empty()) {
         #[cfg(feature = "kafka")]
-        Some(kafka) => walpost_kafka::check::current_partitions(kafka, stored.keys().cloned().collect()).await,
+        Some(kafka) => walpost_kafka::check::higher_counts(kafka, stored.clone()).await,
         _ => Counts::new(),
     };
     let mut added = Vec::new();
     for (topic, now) in current {
-        if let Some(&before) = stored.get(&topic)
-            && before < now
-        {
+        if let Some(&before) = stored.get(&topic) {
             added.push(Added { topic, before, now });
         }
     }

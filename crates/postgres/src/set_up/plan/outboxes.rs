@@ -70,7 +70,8 @@ impl Planner<'_> {
             // New writers queue behind a waiting lock.
             let sql = if is_new { sql } else { format!("SET LOCAL lock_timeout = '500ms';\n{sql}") };
             let description = format!("{description} {table}");
-            self.add(Step::new(Action::Alter, Object::Outbox(table.clone()), description, &sql).optional());
+            let action = if is_new { Action::Complete } else { Action::Alter };
+            self.add(Step::new(action, Object::Outbox(table.clone()), description, &sql).optional());
         }
     }
 
