@@ -62,7 +62,9 @@ impl Setup {
             format!("sequence public.outbox_walpost_id_seq: owner {owner}"),
         ]);
         if self.arguments.contains(&"--grant-to") {
-            for column in ["id", "walpost_id"] {
+            // The sequence of an existing table's own key is not walpost's.
+            let columns: &[&str] = if self.has_outbox { &["walpost_id"] } else { &["id", "walpost_id"] };
+            for column in columns {
                 lines.insert(format!("sequence public.outbox_{column}_seq: grant SELECT, UPDATE to relay"));
             }
         }
@@ -135,7 +137,9 @@ fn is_about_triggers(line: &str) -> bool {
 /// `init` replaces the code of the triggers in an upgrade, which other tests show. Their owners and grants stay.
 fn is_trigger_code(line: &str) -> bool {
     let is_body = line.starts_with("function walpost.keep_") && line.contains(": body ");
-    is_body || line.contains("CREATE CONSTRAINT TRIGGER walpost_order")
+    is_body
+        || line.contains("CREATE CONSTRAINT TRIGGER walpost_order")
+        || line.contains("CREATE TRIGGER walpost_deleted")
 }
 
 #[test]

@@ -17,7 +17,7 @@ section! {
     TOPIC_UNKNOWN = "topic_unknown": "No outbox of the relay publishes to a topic with this name.";
     RELAY_NOT_SET_UP = "relay_not_set_up":
         "The database has no record of the file's relay. Use the file of a relay that exists, or `--url`.";
-    RELAY_EXISTS = "relay_exists":
+    RELAY_EXISTS = "relay_exists" (Lasting):
         "Another relay already publishes this table. A second one publishes each event again, and one that differs \
          only in its slot is refused.";
     RELAY_NOT_CHOSEN = "relay_not_chosen":
