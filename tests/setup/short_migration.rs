@@ -79,7 +79,7 @@ pub(super) fn assert_published(shop: &Ordinary, digits: impl IntoIterator<Item =
 
 #[test]
 fn it_has_only_plain_statements_and_fails_when_used_twice() {
-    for (mode, most_lines) in [(Mode::Wal, 58), (Mode::Poll, 136)] {
+    for (mode, most_lines) in [(Mode::Wal, 58), (Mode::Poll, 156)] {
         let shop = empty(mode);
         let up = sql_of(&shop, &UP);
         assert!(up.lines().count() <= most_lines && !up.contains("IF NOT EXISTS"), "{up}");

@@ -50,7 +50,8 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
                 "ALTER PUBLICATION walpost DROP TABLE outbox; ALTER PUBLICATION walpost ADD TABLE outbox",
                 "[outbox_rows_skipped]",
             ),
-            Mode::Poll => ("SET walpost.delete_unsent = on; TRUNCATE outbox", "[poll_rows_deleted]"),
+            // A TRUNCATE is refused once a relay has started.
+            Mode::Poll => ("DELETE FROM walpost.publisher; TRUNCATE outbox", "[poll_rows_deleted]"),
         };
         shop.insert(ROUTE, "1", "2").unwrap();
         let stopped = call_on_call(&shop, "status");

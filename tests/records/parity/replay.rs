@@ -319,6 +319,8 @@ fn config(database: &Database, case: &Case) -> Config {
 /// Adds a case's outboxes to the configuration.
 pub(super) fn with_outboxes(config: Config, case: &Case) -> Config {
     let (router, connect) = (case.router.clone(), case.connect());
+    // The recorded times are older than the retention of the topics.
+    let config = config.set("sink", "keep_timestamps", "true");
     case.outboxes().into_iter().fold(config, |config, table| {
         // Debezium reads a time without a zone as UTC.
         config.outbox(table, &pairs(&router)).connect(&pairs(&connect)).outbox_key("time_zone", "'UTC'")
