@@ -92,6 +92,12 @@ impl Setup {
                     released.retain(|line| !is_trigger_code(line));
                     catalog.retain(|line| !is_trigger_code(line));
                 }
+                if text.contains("keep_unsent") && !text.contains("keep_order") {
+                    let is_of_order =
+                        |line: &String| line.contains("keep_order") || line.contains("INITIALLY DEFERRED");
+                    let trigger: Vec<String> = catalog.extract_if(.., is_of_order).collect();
+                    assert_eq!(trigger.len(), 2, "a table with a serial ID has the order trigger: {trigger:#?}");
+                }
                 if *mode == "wal" && !self.has_outbox && !text.contains("keep_values") {
                     let trigger: Vec<String> = catalog.extract_if(.., |line| line.contains("keep_values")).collect();
                     assert_eq!(trigger.len(), 3, "a new table has the trigger against updates: {trigger:#?}");

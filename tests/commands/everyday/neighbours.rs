@@ -51,7 +51,7 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
                 "[outbox_rows_skipped]",
             ),
             // A TRUNCATE is refused once a relay has started.
-            Mode::Poll => ("DELETE FROM walpost.publisher; TRUNCATE outbox", "[poll_rows_deleted]"),
+            Mode::Poll => ("TRUNCATE walpost.publisher, walpost.lease; TRUNCATE outbox", "[poll_rows_deleted]"),
         };
         shop.insert(ROUTE, "1", "2").unwrap();
         let stopped = call_on_call(&shop, "status");
