@@ -61,6 +61,8 @@ pub(crate) struct Route {
     pub(crate) outboxes: Vec<String>,
     pub(crate) destination: String,
     pub(crate) limit: RateLimit,
+    /// Whether an event that waits for its topic holds the later ones of its key in other topics too.
+    pub(crate) holds_keys_in_all_topics: bool,
 }
 
 /// The WAL that the slot retains.
@@ -187,7 +189,8 @@ impl Report {
             && self.events.keeps_up()
             && has_only_closed_routes
         {
-            text = text.also("all other events flow");
+            let is_isolated = self.route.as_ref().is_none_or(|route| !route.holds_keys_in_all_topics);
+            text = text.also(if is_isolated { "all other events flow" } else { "their keys wait in all topics" });
         }
         text
     }
@@ -220,6 +223,7 @@ impl Route {
             outboxes: settings.outbox_list(),
             destination: settings.sink_in_words(),
             limit: settings.limits().rate(),
+            holds_keys_in_all_topics: settings.orders_several_topics() && !settings.has_topic_queues(),
         }
     }
 
@@ -272,6 +276,7 @@ mod tests {
             state: None,
             relay: Relay { name: Some("orders".to_owned()), is_polling: false, instances: 0, is_standby: false },
             route: Some(Route {
+                holds_keys_in_all_topics: false,
                 outboxes: vec!["public.outbox".to_owned()],
                 destination: "Kafka at k:9092".to_owned(),
                 limit: RateLimit::default(),

@@ -2,6 +2,7 @@
 
 mod added_outbox;
 mod newest;
+mod queues;
 mod shared_topic;
 mod topics;
 mod webhook;

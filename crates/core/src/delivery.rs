@@ -12,12 +12,15 @@
 //! | `attempts` | ends the retries of a rejected record |
 //! | `resender` | sends the records of `walpost replay`, which need no DLQ and no checkpoint |
 //! | `dlq_tracker` | tracks parked keys, DLQ writes and replays |
+//! | [`topic_queues`] | reads, sends and deletes the rows that wait for their topic |
 //! | `transaction` | tracks the open Kafka transaction in exactly-once mode |
 //!
 //! # Design decisions
 //!
 //! - **Store a deferred row as a dead letter with a special reason, and probe it without a mark.** An earlier release
 //!   keeps its key parked, and a closed route causes no writes.
+//! - **Keep a copy of each row that waits for its topic.** Holding the slot at that row would retain the WAL of the whole
+//!   server. The outbox table has no commit order, and may have lost the row.
 //!
 //! # Failed deliveries
 //!
@@ -52,4 +55,5 @@ pub(crate) mod dlq_tracker;
 pub mod ledger;
 pub mod resender;
 pub mod throttle;
+pub mod topic_queues;
 pub(crate) mod transaction;

@@ -17,6 +17,7 @@ pub mod deferral;
 mod matching;
 pub mod probes;
 pub(crate) mod reference;
+pub mod topic_queue;
 mod wal_row;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,6 +72,8 @@ pub struct Policy {
     pub flood_limit: u64,
     /// The maximum total size of parked dead letters in bytes. At the limit, the stream is held instead.
     pub parked_bytes: u64,
+    /// The maximum disk space of the [topic queues](topic_queue). If it is `None`, their rows count as parked ones.
+    pub queue_bytes: Option<u64>,
     /// How much of its row a dead letter stores.
     pub keep: Keep,
 }
@@ -99,6 +102,7 @@ impl Default for Policy {
             on_closed_route: OnClosedRoute::default(),
             flood_limit: 100,
             parked_bytes: 256 << 20,
+            queue_bytes: Some(topic_queue::DEFAULT_BYTES),
             keep: Keep::default(),
         }
     }
@@ -127,6 +131,8 @@ pub enum Cause {
     Route(Arc<Problem>),
     /// The row waits for its route to open, and then leaves by itself.
     Deferred(Arc<Deferred>),
+    /// Like `Deferred`, but the row waits in its [topic's queue](topic_queue), and parks no key.
+    Queued(Arc<Deferred>),
     /// The row is parked behind an open dead letter with the same key. It is replayed automatically once no earlier
     /// dead letter blocks it.
     Parked,
@@ -143,12 +149,26 @@ impl Cause {
         matches!(self, Self::Deferred(_))
     }
 
+    /// Returns whether the row waits in its topic's queue.
+    #[must_use]
+    pub fn is_queued(&self) -> bool {
+        matches!(self, Self::Queued(_))
+    }
+
+    /// Returns the same cause for a row that cannot join its topic's queue.
+    pub(crate) fn by_key(self) -> Self {
+        match self {
+            Self::Queued(deferred) => Self::Deferred(deferred),
+            other => other,
+        }
+    }
+
     /// Returns the problem, unless the row is only parked.
     #[must_use]
     pub fn problem(&self) -> Option<Problem> {
         match self {
             Self::Row(problem) | Self::Route(problem) => Some(Problem::clone(problem)),
-            Self::Deferred(deferred) => Some(deferred.problem()),
+            Self::Deferred(deferred) | Self::Queued(deferred) => Some(deferred.problem()),
             Self::Parked => None,
         }
     }
@@ -158,7 +178,7 @@ impl Cause {
     pub fn kind(&self) -> CauseKind {
         match self {
             Self::Row(_) => CauseKind::Row,
-            Self::Route(_) | Self::Deferred(_) => CauseKind::Route,
+            Self::Route(_) | Self::Deferred(_) | Self::Queued(_) => CauseKind::Route,
             Self::Parked => CauseKind::Parked,
         }
     }

@@ -17,6 +17,7 @@
 use std::future::Future;
 
 use crate::diagnostics::failure::Failure;
+use crate::dlq::topic_queue::{Page, QueueStep};
 use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey};
 use crate::position::{Checkpoint, Epoch};
 use crate::problem::Problem;
@@ -324,6 +325,27 @@ pub trait DeadLetters {
     /// caller writes them all again.
     fn conclude(&mut self, conclusions: &[(DeadLetterId, Conclusion)])
     -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Takes rows out of their [topic queues](crate::dlq::topic_queue). Each keeps its ID, and gets the cause and the key
+    /// of its dead letter. Returns for each whether it was still in its queue. A store without queues has no such row.
+    ///
+    /// # Errors
+    /// The same as for [`write`](Self::write).
+    fn separate(
+        &mut self,
+        rows: &[(DeadLetterId, DeadLetter)],
+    ) -> impl Future<Output = Result<Vec<bool>, Self::Error>> {
+        std::future::ready(Ok(vec![false; rows.len()]))
+    }
+
+    /// Performs a step on a topic's queue durably, and returns the page that it has read. Must be idempotent. A sent row
+    /// that an operator has marked for drop is kept as sent, so that the operator learns that the mark came too late.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read or written. The caller repeats the step.
+    fn step(&mut self, _step: &QueueStep) -> impl Future<Output = Result<Page, Self::Error>> {
+        std::future::ready(Ok(Page { entries: Vec::new(), is_last: true }))
+    }
 
     /// Deletes a batch of sent or dropped dead letters whose retention period has expired, if a cleanup is due.
     ///

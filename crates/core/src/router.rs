@@ -54,7 +54,7 @@ pub use self::order::OrderScope;
 pub use self::placement::{Placement, Target};
 use self::template::Part;
 use self::time_zone::TimeZone;
-use self::topic::{Routes, uses_schema};
+use self::topic::{Routes, TopicCache, uses_schema};
 use self::transform::Transform;
 use crate::codes;
 use crate::connect::Value;
@@ -300,6 +300,38 @@ impl Router {
         routed
     }
 
+    /// Returns a row's topic, even if the rest of the row cannot be converted.
+    pub(crate) fn topic_of_row(&self, binding: &mut Binding, event: &Event<'_>) -> Option<Arc<str>> {
+        let Binding { extractions, route, topics, .. } = binding;
+        let values = self.extracted_values(extractions.as_deref().unwrap_or_default(), event).ok()?;
+        let event = Event { cells: &extraction::extended(event.cells, &values), ..*event };
+        let (_, topic) = Self::route_and_topic(present(route).ok()?, topics, &event).ok()?;
+        Some(topic)
+    }
+
+    #[inline]
+    fn route_and_topic<'a>(
+        route: &'a Route,
+        topics: &mut TopicCache,
+        event: &Event<'a>,
+    ) -> Result<(&'a [u8], Arc<str>), RowError> {
+        Ok(match route {
+            Route::Column(column, routes) => {
+                let route = column
+                    .route(event)?
+                    .ok_or_else(|| column.error(codes::ROUTE_NULL, "is NULL, so the row has no topic"))?;
+                (route, routes.topic(route, topics).map_err(|problem| column.subject_of(problem))?)
+            }
+            Route::Fixed(topic) => (topic.as_bytes(), Arc::clone(topic)),
+            Route::Joined(joined, column, routes) => {
+                let route = column.as_ref().map_or(Ok(None), |column| column.route(event))?;
+                let topic =
+                    routes.joined_topic(route, || joined.required(event, codes::ROUTE_NULL, "topic"), topics)?;
+                (route.unwrap_or_default(), topic)
+            }
+        })
+    }
+
     /// Returns the caller's error type, because converting the result would copy the record.
     fn record<E: From<RowError>>(binding: &mut Binding, event: &Event<'_>) -> Result<Record, E> {
         if event.cells.len() != binding.width {
@@ -335,21 +367,7 @@ impl Router {
             KeySource::Converted(column) => column.bytes(event)?,
             KeySource::Joined(joined) => joined.key(event)?,
         };
-        let (route, topic) = match present(route)? {
-            Route::Column(column, routes) => {
-                let route = column
-                    .route(event)?
-                    .ok_or_else(|| column.error(codes::ROUTE_NULL, "is NULL, so the row has no topic"))?;
-                (route, routes.topic(route, topics).map_err(|problem| column.subject_of(problem))?)
-            }
-            Route::Fixed(topic) => (topic.as_bytes(), Arc::clone(topic)),
-            Route::Joined(joined, column, routes) => {
-                let route = column.as_ref().map_or(Ok(None), |column| column.route(event))?;
-                let topic =
-                    routes.joined_topic(route, || joined.required(event, codes::ROUTE_NULL, "topic"), topics)?;
-                (route.unwrap_or_default(), topic)
-            }
-        };
+        let (route, topic) = Self::route_and_topic(present(route)?, topics, event)?;
         let value = match body {
             BodySource::Converted(body) if body.is_plain() => body.plain(event)?,
             BodySource::Converted(body) => body.structured(event, EnvelopeParts { fields, route, version })?,

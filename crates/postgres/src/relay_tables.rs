@@ -49,6 +49,8 @@ pub enum RelayTable {
     Dropped,
     /// See [`publisher`](crate::own_records::publisher).
     Publisher,
+    /// The sizes of the topic queues in the [`dlq`](crate::dlq).
+    DeferredTopic,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -85,7 +87,7 @@ pub(crate) const POLLER_SETTINGS: Upgrade =
     Upgrade { table: "poller", columns: &["settings"], sql: migration!("0020_poller_settings.sql") };
 
 impl RelayTable {
-    pub(crate) const ALL: [Self; 14] = [
+    pub(crate) const ALL: [Self; 15] = [
         Self::Checkpoint,
         Self::DeadLetter,
         Self::Backfill,
@@ -100,6 +102,7 @@ impl RelayTable {
         Self::Statistics,
         Self::Dropped,
         Self::Publisher,
+        Self::DeferredTopic,
     ];
 
     pub(crate) fn declaration(self) -> Declaration {
@@ -111,6 +114,14 @@ impl RelayTable {
                 indexes: &["dead_letter_open", "dead_letter_marked", "dead_letter_ended"],
                 sequence: Some("dead_letter_id_seq"),
                 ..essential(&["dead_letter"], "keep rows that cannot be delivered", migration!("0004_dead_letter.sql"))
+            },
+            Self::DeferredTopic => Declaration {
+                indexes: &["dead_letter_by_topic", "dead_letter_by_key", "dead_letter_marked_by_key"],
+                ..support(
+                    &["deferred_topic"],
+                    "let any number of events wait for one topic",
+                    migration!("0028_deferred_topic.sql"),
+                )
             },
             Self::Backfill => essential(&["backfill"], "resume a backfill", migration!("0005_backfill.sql")),
             Self::Coverage => essential(&["coverage"], "prune published rows", migration!("0006_coverage.sql")),

@@ -34,6 +34,11 @@ pub trait Destination: Send + Sync {
         false
     }
 
+    /// Returns whether the topics go to different addresses, so that a pause that one asks for concerns only its topic.
+    fn has_address_per_topic(&self) -> bool {
+        true
+    }
+
     /// Fails if a message could never be sent. `walpost check` tries existing rows with it.
     ///
     /// # Errors
@@ -120,7 +125,7 @@ pub enum ErrorKind {
     Temporary,
     /// The server did not answer in time, and may be overloaded.
     TimedOut,
-    /// The server asks for fewer requests, and for this pause of all messages.
+    /// The server asks for fewer requests, and for this pause of all messages to that address.
     Throttled(Duration),
     /// The connection is lost, or cannot be opened.
     Unreachable,

@@ -14,7 +14,7 @@ use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
 
 use crate::audit::Audit;
-use crate::queues::{Queues, Retries, Run};
+use crate::queues::{Queues, Retries, Run, Shedding};
 use crate::subscriptions::Subscriptions;
 use crate::{Connection, Destination, ErrorKind, Message, Pending, RecordLoss, SendError};
 
@@ -85,6 +85,7 @@ impl KeyOrdered {
         let start = Moment::since_origin(Duration::ZERO);
         let mut queues = Queues::new(destination.concurrency(), destination.requests(), retries);
         queues.batches_keyless_records = destination.batches_keyless_records();
+        queues.pauses_by_topic = destination.has_address_per_topic();
         Self {
             queues,
             destination,
@@ -111,6 +112,16 @@ impl KeyOrdered {
     /// Sets whether the records of a key keep their order even if their topics differ.
     pub fn order_across_topics(&mut self, is_on: bool) {
         self.queues.orders_across_topics = is_on;
+    }
+
+    /// Leaves room for the other topics beside each one, because the records can have several.
+    pub fn share_between_topics(&mut self) {
+        self.queues.has_several_topics = true;
+    }
+
+    /// Gives the records of a stuck topic back, because the caller can let them wait elsewhere.
+    pub fn shed_stuck_topics(&mut self, shedding: Shedding) {
+        self.queues.shedding = Some(shedding).filter(|_| !self.queues.orders_across_topics);
     }
 
     /// Leaves the pace of the attempts at a closed route to the caller, which defers its rows.
@@ -174,12 +185,13 @@ impl KeyOrdered {
                 Answer { ticket, generation, topic, outcome }
             });
         }
-        self.queues.next_start(now).map_or(self.upkeep_at, |at| at.min(self.upkeep_at))
+        let shed_at = self.queues.shed(now);
+        self.queues.next_start(now).into_iter().chain(shed_at).fold(self.upkeep_at, Moment::min)
     }
 
     fn upkeep(&mut self, now: Moment) {
         self.upkeep_at = now.after(UPKEEP_INTERVAL);
-        self.queues.history.expire(now);
+        self.queues.expire(now);
         self.audit.renew(now);
         self.subscriptions.upkeep(self.connection.as_ref());
         if let Some(destination) = (self.reload)() {
@@ -277,7 +289,7 @@ impl Sink for KeyOrdered {
         if let Some(failure) = self.fatal_error() {
             return Err(failure.into());
         }
-        self.queues.push(ticket, Arc::new(record.clone()));
+        self.queues.push(ticket, Arc::new(record.clone()), self.now());
         Ok(())
     }
 
@@ -285,6 +297,9 @@ impl Sink for KeyOrdered {
         // No await may separate a failure from its report, or the caller could publish a record that overtakes it.
         while self.queues.reports.is_empty() {
             let wake_at = self.origin + self.advance().elapsed();
+            if !self.queues.reports.is_empty() {
+                break;
+            }
             tokio::select! {
                 Some(first) = self.sends.join_next() => {
                     let now = self.now();

@@ -25,11 +25,11 @@ pub use kind::{
 };
 pub use limit::Requests;
 pub use message::{KEY_HEADER, Message, TOMBSTONE_HEADER, TOPIC_HEADER, percent_encoded};
-pub use queues::Retries;
+pub use queues::{Retries, Shedding};
 pub use reader::{Reader, Removals, Stored};
 pub use servers::{CONNECT_TIMEOUT, Node, Scheme, Servers, is_loopback};
 pub use subscriptions::{Discarded, EXEMPT_KEY, Exempt, RecordLoss, Subscribers};
-pub use template::{PARTITIONS_KEY, Placeholder, Template, uses_type};
+pub use template::{PARTITIONS_KEY, Placeholder, Template, uses_key, uses_type};
 
 /// Locks a mutex. A panic ends the process, so poisoning carries no information.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -75,6 +75,11 @@ impl Limit {
         self.current
     }
 
+    /// Returns whether the last answer was slow, or the limit has been lowered since.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.is_slow
+    }
+
     /// Returns when another message may start beside the open ones, or `None` if that needs an answer first.
     pub(crate) fn next_start(&self, open: usize, now: Moment) -> Option<Moment> {
         if open < self.current {

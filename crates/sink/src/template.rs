@@ -56,6 +56,13 @@ pub fn uses_type(key: &str, value: &str) -> bool {
     matches!(key, "url" | "routing_key" | "subject") && value.contains(Placeholder::Type.text())
 }
 
+/// Returns whether a key of a destination makes the address depend on a record's key.
+#[must_use]
+pub fn uses_key(key: &str, value: &str) -> bool {
+    let has_placeholder = [Placeholder::Key, Placeholder::Partition].iter().any(|one| value.contains(one.text()));
+    matches!(key, "url" | "routing_key" | "subject" | "stream") && has_placeholder
+}
+
 /// A name in which placeholders stand for parts of a record.
 #[derive(Debug, Clone)]
 pub struct Template {

@@ -5,6 +5,7 @@
 
 use walpost_core::codes;
 use walpost_core::dlq::deferral::Deferral;
+use walpost_core::dlq::topic_queue::{Page, QueueStep};
 use walpost_core::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request, TableNames,
 };
@@ -275,6 +276,16 @@ impl AnyDlq {
         }
     }
 
+    /// Finds the queues of waiting topics, and lets the session create more if `is_allowed`. Call it before the
+    /// inventory.
+    pub(crate) async fn open_topic_queues(&mut self, is_allowed: bool) -> Result<(), Error> {
+        match &mut self.store {
+            Store::Table(table) => Ok(table.open_topic_queues(self.outboxes.clone(), is_allowed).await?),
+            #[cfg(feature = "kafka")]
+            Store::Topic(_) => Ok(()),
+        }
+    }
+
     pub(crate) fn deferral(&self) -> Deferral {
         match &self.store {
             Store::Table(table) => table.deferral(),
@@ -486,6 +497,26 @@ impl DeadLetters for AnyDlq {
             #[cfg(feature = "kafka")]
             Store::Topic(topic) => Ok(topic.conclude(conclusions).await?),
         }
+    }
+
+    async fn separate(&mut self, rows: &[(DeadLetterId, DeadLetter)]) -> Result<Vec<bool>, Error> {
+        match &mut self.store {
+            Store::Table(table) => Ok(table.separate(rows).await?),
+            #[cfg(feature = "kafka")]
+            Store::Topic(topic) => Ok(topic.separate(rows).await?),
+        }
+    }
+
+    async fn step(&mut self, step: &QueueStep) -> Result<Page, Error> {
+        let Page { entries, is_last } = match &mut self.store {
+            Store::Table(table) => table.step(step).await?,
+            #[cfg(feature = "kafka")]
+            Store::Topic(topic) => topic.step(step).await?,
+        };
+        let count = entries.len();
+        let entries = self.fetch(entries).await?;
+        self.record_drops(&entries).await.map_err(dlq::Error::from)?;
+        Ok(Page { is_last: is_last && entries.len() == count, entries })
     }
 
     async fn tidy(&mut self) {

@@ -8,9 +8,11 @@ use tokio::time::{Instant, sleep};
 use walpost_core::codes;
 use walpost_core::dlq::deferral::Deferred;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_postgres::dlq::deferred::WaitingRows;
 
+use super::dlq::DlqStatus;
 use super::{Checked, Context};
 use crate::config::Settings;
 use crate::output::counted;
@@ -31,6 +33,13 @@ pub(super) async fn deferred_rows(context: &Context) -> Checked {
         if !is_paused && finding.codes().all(|code| code != codes::PAUSED) && findings.len() < MAX_ROUTES {
             findings.push(finding);
         }
+    }
+    if let DlqStatus::Open(tally) = context.dlq().await? {
+        let note = |(topic, rows): &(String, u64)| {
+            let message = format!("{} behind earlier events of their keys in other topics", events_wait(*rows));
+            Finding::note(codes::ROW_DEFERRED, Subject::other(format!("the topic {topic:?}")), message, "")
+        };
+        findings.extend(tally.following_topics.iter().map(note));
     }
     Ok(findings)
 }
@@ -67,5 +76,14 @@ fn deferred_finding(settings: &Settings, waiting: &WaitingRows) -> Option<Findin
         1 => format!("{events} has waited for {wait}"),
         _ => format!("{events} are waiting, the oldest for {wait}"),
     };
-    Some(closed_route::deferred(message, &problem))
+    let Deferred::Behind { is_limited, .. } = deferred else { return Some(closed_route::deferred(message, &problem)) };
+    let (code, state) = match is_limited {
+        true => (codes::TOPIC_RATE_LIMITED, "it is at its rate limit"),
+        false => (codes::ROW_DEFERRED, "it is catching up"),
+    };
+    Some(Finding::note(code, &problem.subject, format!("{state}; {message}"), ""))
+}
+
+fn events_wait(count: u64) -> String {
+    if count == 1 { "1 event waits".to_owned() } else { format!("{count} events wait") }
 }

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use indicatif::HumanBytes;
 use tokio::time::timeout;
 use walpost_core::codes;
-use walpost_core::dlq::Inventory;
 use walpost_core::dlq::admin::{Filter, Listed, State};
 use walpost_core::dlq::counts::DlqCounts;
+use walpost_core::dlq::{Inventory, Policy};
 use walpost_core::port::DeadLetters as _;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
@@ -90,7 +91,7 @@ async fn query_topic(settings: &Settings) -> Result<Tally, dlq::Error> {
         .await?
         .visit(&Filter { states: State::OPEN.to_vec(), ..Filter::default() }, add)
         .await?;
-    Ok(Tally { summary, counts, routes: Vec::new() })
+    Ok(Tally { summary, counts, ..Tally::default() })
 }
 
 /// Looks for dead letters under an earlier name of the relay or of a table, or in an earlier store.
@@ -114,9 +115,25 @@ pub(super) async fn health(context: &Context) -> Checked {
     }
     Ok(Vec::from_iter(match context.dlq().await? {
         DlqStatus::NoTable => None,
-        DlqStatus::Open(tally) => flood_finding(&tally.summary, dead_letter.policy().flood_limit),
+        DlqStatus::Open(tally) => flood_finding(&tally.summary, dead_letter.policy().flood_limit)
+            .or_else(|| size_finding(tally, dead_letter.policy())),
         DlqStatus::Unreadable(problem) => Some(Finding::of(Severity::Error, "dead_letter", problem)),
     }))
+}
+
+/// Warns when the waiting events have used half of their room.
+fn size_finding(tally: &Tally, policy: &Policy) -> Option<Finding> {
+    let parked = tally.summary.parked_bytes.unsigned_abs();
+    let usages = match policy.queue_bytes {
+        Some(limit) => {
+            vec![(tally.queued.on_disk(), limit), (parked.saturating_sub(tally.queued.bytes), policy.parked_bytes)]
+        }
+        None => vec![(parked, policy.parked_bytes)],
+    };
+    let (used, limit) = usages.into_iter().find(|(used, limit)| *used > limit / 2)?;
+    let message = format!("waiting events take {}, and all topics stop at {}", HumanBytes(used), HumanBytes(limit));
+    let hint = "let those events go out, drop them, or raise dead_letter.parked_bytes";
+    Some(Finding::warning(codes::DLQ_PARKED_LIMIT, "dead_letter", message, hint))
 }
 
 fn flood_finding(summary: &Summary, limit: u64) -> Option<Finding> {

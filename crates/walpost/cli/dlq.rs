@@ -292,6 +292,7 @@ impl FilterArgs {
             since: self.since.map(|time| time.0),
             until: self.until.map(|time| time.0),
             limit: self.limit,
+            ..Filter::default()
         }
     }
 }

@@ -258,7 +258,20 @@ async fn list(admin: &mut AnyDlqAdmin, settings: &Settings, filter: &Filter, is_
 /// Returns the unreadable dead letters that match the filter. Only their IDs are known, so filters on content exclude
 /// them.
 fn unreadable(admin: &AnyDlqAdmin, filter: &Filter) -> Vec<Unreadable> {
-    let Filter { ids, outbox, topic, key, reason, causes, states: _, since, until, limit: _ } = filter;
+    let Filter {
+        ids,
+        outbox,
+        topic,
+        key,
+        reason,
+        causes,
+        states: _,
+        since,
+        until,
+        limit: _,
+        is_by_key: _,
+        event_id: _,
+    } = filter;
     let texts = [topic, key, reason].into_iter().any(Option::is_some);
     if texts || outbox.is_some() || !causes.is_empty() || since.is_some() || until.is_some() {
         return Vec::new();

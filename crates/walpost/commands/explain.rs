@@ -19,6 +19,7 @@ use resends::Resends;
 use search::Search;
 use walpost_core::codes;
 use walpost_core::connect::postgres_text::Kind;
+use walpost_core::dlq::admin::Filter;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
 use walpost_core::protocol::pgoutput::Message;
@@ -60,6 +61,9 @@ const WHAT_A_BACKFILL_PROVES: &str =
 /// The most rows of a key that are kept before their states are known, unless all are printed. If there are more, they
 /// are read again afterwards.
 const MAX_KEPT_ROWS: usize = 1000;
+
+/// For more IDs and keys than this, the whole DLQ is read once.
+const MAX_SEARCHES: usize = 10;
 
 /// The most tables whose last prune is reported separately.
 const MAX_LISTED_PRUNES: usize = 3;
@@ -212,7 +216,10 @@ async fn run(configured: &Settings, settings: &Settings, options: &Explain) -> R
         all_found.push(explainer.first_rows(&mut reader, sought, queries, limit).await?);
     }
     let resends = Resends::after(sql, settings, all_found.iter().flat_map(|found| &found.rows), options.is_json);
-    let ((), dlq, resends) = tokio::join!(reader.close(), states.read_dead_letters(), resends);
+    let sought: Vec<Filter> = all_found.iter().map(|found| queue::filter_of(found.sought, &found.rows)).collect();
+    // Each search reads the whole table.
+    let sought = Some(sought.as_slice()).filter(|sought| sought.len() <= MAX_SEARCHES);
+    let ((), dlq, resends) = tokio::join!(reader.close(), states.read_some_dead_letters(sought), resends);
     let mut queue = Queue::open(sql, settings, dlq?).await?;
     let mut of_tables = Vec::new();
     for table in &tables {

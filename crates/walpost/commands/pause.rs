@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use indicatif::HumanBytes;
 use tokio::time::{Instant, sleep};
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::hint::Hint;
-use walpost_core::router::Router;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::objects::RelayTable;
@@ -86,8 +86,31 @@ pub(crate) async fn pause(settings: Settings, options: Pausing) -> Outcome {
     if options.topics.is_empty() && !settings.is_polling() {
         report!("PostgreSQL retains all WAL until the pause ends");
     }
+    if !options.topics.is_empty() {
+        print_limits(&sql, &settings).await?;
+    }
     output::report(resume_hint(options.topics.first().map(String::as_str)));
     Ok(Exit::Success)
+}
+
+/// Says how far a paused topic affects the others.
+async fn print_limits(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
+    let has_queues = settings.has_topic_queues() && RelayTable::DeferredTopic.exists(sql).await?;
+    if !has_queues && settings.orders_several_topics() {
+        report!("once a key has a paused event, its later events wait in all topics");
+    }
+    let policy = settings.dead_letter().policy();
+    match policy.queue_bytes.filter(|_| has_queues) {
+        _ if settings.is_polling() => {}
+        Some(limit) => report!("all topics stop if the waiting events reach {} on disk", HumanBytes(limit)),
+        None if has_queues => {
+            report!("all topics stop if the waiting events reach {}", HumanBytes(policy.parked_bytes))
+        }
+        None => {
+            report!("all topics stop if the waiting events reach 60,000 keys or {}", HumanBytes(policy.parked_bytes))
+        }
+    }
+    Ok(())
 }
 
 /// Ends a pause. Without a topic, it ends that of the whole relay, and leaves the paused topics as they are.
@@ -147,13 +170,13 @@ async fn connect(settings: &Settings) -> Result<sql::Session, SetupError> {
 fn refuse_topics(settings: &Settings, topics: &[String]) -> Result<(), CommandError> {
     if !topics.is_empty() && !pausing::can_hold_one_topic(settings) {
         let problem = Problem::new(codes::PAUSE_UNSUPPORTED, "this relay cannot hold one topic while the others flow")
-            .cause("it does not defer events; see `walpost man --read dead-letters#closed-topics`")
+            .cause("that needs dead_letter.on_closed_route = \"defer\"; see `walpost man --read dead-letters#closed-topics`")
             .hint(Hint::new("to pause all topics, run: ").walpost("pause"));
         return Err(CommandError::usage(problem));
     }
     for topic in topics {
         let outboxes = settings.all_outboxes();
-        if outboxes.iter().any(|outbox| may_publish_to(&outbox.router, topic)) {
+        if outboxes.iter().any(|outbox| outbox.router.may_publish_to(topic)) {
             continue;
         }
         let mut problem = Problem::new(codes::TOPIC_UNKNOWN, format!("the relay publishes to no topic {topic:?}"));
@@ -167,16 +190,6 @@ fn refuse_topics(settings: &Settings, topics: &[String]) -> Result<(), CommandEr
         return Err(CommandError::usage(problem));
     }
     Ok(())
-}
-
-fn may_publish_to(router: &Router, topic: &str) -> bool {
-    match router.only_topic() {
-        Some(only) => only == topic,
-        None => {
-            !topic.is_empty()
-                && (topic.starts_with(router.topic_prefix()) || router.named_topics().any(|named| named == topic))
-        }
-    }
 }
 
 /// Stores a change as a new revision, and repeats it if another command came first.

@@ -7,6 +7,7 @@ use walpost_core::time::Timestamp;
 
 use tokio::time::timeout;
 use walpost_core::codes;
+use walpost_core::dlq::deferral::Deferred;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_core::problem::{Problem, Reason};
@@ -154,6 +155,7 @@ impl Waiter {
     /// Returns the closed route that the oldest events wait for, if there is one.
     async fn closed_route(&mut self) -> Option<Problem> {
         match self.oldest.as_ref()? {
+            Unsettled::Deferred(Deferred::Behind { .. }) => None,
             Unsettled::Deferred(deferred) => {
                 let closed = closed_route::with_command(&self.settings, deferred.problem());
                 let explained = closed_route::deferred(closed.what.clone(), &closed);

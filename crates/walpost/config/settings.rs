@@ -34,6 +34,7 @@ use outboxes::{OutboxList, OutboxSettings};
 pub(crate) use retention::{Reconcile, Retention};
 use walpost_core::delivery::attempts::RetryLimits;
 use walpost_core::delivery::throttle::RateLimit;
+use walpost_core::delivery::topic_queues::TopicLimits;
 use walpost_core::dlq::{Keep, Policy};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::wal::stream::{Engine, StreamSettings};
@@ -58,6 +59,7 @@ pub(crate) struct Settings {
     retention: Retention,
     reconcile: Reconcile,
     limits: Limits,
+    topic_limits: TopicLimits,
     guard: Guard,
     retry: Retry,
     stop_timeout: Duration,
@@ -356,6 +358,8 @@ pub(crate) struct DeadLetter {
     policy: Policy,
     /// Whether `on_closed_route` is `"defer"`, explicitly or by default.
     pub(crate) defers: bool,
+    /// Whether the destination's addresses depend on the key, so that a closed one defers only that key.
+    addresses_by_key: bool,
     keep_ended: Duration,
 }
 

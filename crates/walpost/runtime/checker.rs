@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use walpost_core::codes;
+use walpost_core::dlq::deferral::Deferred;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::lasting::log_finding;
@@ -21,9 +22,10 @@ use crate::checks::{self, Check, Context, Server, User};
 use crate::config::Settings;
 use crate::telemetry::events;
 use crate::telemetry::findings::is_raised;
-use crate::telemetry::measurements::{DlqMeasurement, QueriedCounts};
+use crate::telemetry::measurements::{DlqMeasurement, QueriedCounts, WaitingTopic};
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::upkeep::Upkeep;
+use crate::wall_clock::wall_clock;
 
 /// Keeps the first round from slowing down the first events.
 const FIRST_DELAY: Duration = Duration::from_millis(200);
@@ -234,7 +236,13 @@ impl Checker {
             && context.connected().is_some()
             && let Ok(DlqStatus::Open(tally)) = context.dlq().await
         {
-            self.status.lock().dlq_entries.queried = Some(QueriedCounts { counts: tally.counts, open, failed });
+            let waiting = tally.routes.iter().filter_map(|route| {
+                let reason = Deferred::from_stored(route.reason.as_deref()?)?;
+                Some(WaitingTopic { reason, events: route.rows, since: wall_clock().before(route.age) })
+            });
+            let mut snapshot = self.status.lock();
+            snapshot.waiting_topics = waiting.collect();
+            snapshot.dlq_entries.queried = Some(QueriedCounts { counts: tally.counts, open, failed });
         }
     }
 

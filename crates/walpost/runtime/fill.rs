@@ -328,6 +328,7 @@ impl Filling<'_> {
         let mut filled = self.settings.outboxes().to_vec();
         filled.retain(|outbox| !self.analysis.deferred.contains(&outbox.table));
         store.adopt(&filled).await?;
+        store.open_topic_queues(self.settings.has_topic_queues()).await?;
         let inventory = store.inventory().await.map_err(CommandError::from)?;
         Ok(Some((store, inventory)))
     }

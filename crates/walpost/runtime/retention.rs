@@ -37,6 +37,9 @@ use crate::telemetry::status::SharedStatus;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// A round waits while more events than this are in the DLQ.
+const MAX_OPEN_DEAD_LETTERS: u64 = 300_000;
+
 /// How often the relay reads the audit trail while it reports kept rows.
 const HISTORY_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -203,6 +206,8 @@ async fn await_settled(
         match status.durable() {
             None => return Ok(None),
             Some((durable, _)) if durable < sample.position => sleep(POLL_INTERVAL).await,
+            // A round holds the IDs of all open dead letters in memory.
+            Some((_, open)) if open > MAX_OPEN_DEAD_LETTERS => sleep(POLL_INTERVAL).await,
             Some((_, 0)) => break DeadLetters::default(),
             Some(_) => break DeadLetters::open(settings).await?,
         }

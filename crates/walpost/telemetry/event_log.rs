@@ -109,7 +109,7 @@ pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32, follo
     };
     let (code, outcome) = match &entry.cause {
         Cause::Parked if !follows_deferred => (codes::ROW_DEAD_LETTERED, "parked an event behind an earlier one"),
-        Cause::Parked | Cause::Deferred(_) => {
+        Cause::Parked | Cause::Deferred(_) | Cause::Queued(_) => {
             (codes::ROW_DEFERRED, "deferred an event, which goes out once its topic opens")
         }
         Cause::Row(_) | Cause::Route(_) => (codes::ROW_DEAD_LETTERED, "an event has failed, and is in the DLQ"),

@@ -1,12 +1,15 @@
 //! The parts of the [`Snapshot`](super::status::Snapshot) that need a calculation or several fields.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::dlq::counts::DlqCounts;
+use walpost_core::dlq::deferral::Deferred;
 use walpost_core::problem::Problem;
 use walpost_core::time::Timestamp;
+use walpost_postgres::own_records::pause::Pauses;
 
 /// The upper bounds of the latency histogram's buckets, in microseconds.
 pub(super) const LATENCY_BOUNDS: [u64; 16] = {
@@ -43,6 +46,26 @@ pub(crate) struct DlqMeasurement {
     pub(crate) failed: u64,
     pub(crate) can_defer: bool,
     pub(crate) queried: Option<QueriedCounts>,
+}
+
+/// The events that wait for one topic, as the last query found them.
+#[derive(Debug, Clone)]
+pub(crate) struct WaitingTopic {
+    pub(crate) reason: Deferred,
+    pub(crate) events: u64,
+    pub(crate) since: Timestamp,
+}
+
+impl WaitingTopic {
+    pub(crate) fn name(&self) -> Option<Arc<str>> {
+        self.reason.problem().topic
+    }
+
+    /// Returns whether its events wait because an operator wants that.
+    pub(crate) fn is_intended(&self, pauses: &Pauses) -> bool {
+        let is_paused = self.name().is_some_and(|name| pauses.topics.contains_key(&*name));
+        is_paused || pauses.relay.is_some() || matches!(self.reason, Deferred::Behind { is_limited: true, .. })
+    }
 }
 
 /// The result of a query, and the session's counts at that time.

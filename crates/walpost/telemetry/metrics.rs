@@ -5,6 +5,7 @@
 mod catalogue;
 pub(super) mod latency;
 
+use super::measurements::WaitingTopic;
 use super::status::StreamSnapshot;
 use std::sync::Arc;
 use walpost_postgres::own_records::pause::Pauses;
@@ -28,6 +29,9 @@ use crate::report::{Events, Precision};
 
 /// The media type of [`render`]'s text.
 pub(crate) const CONTENT_TYPE: &str = TEXT_FORMAT;
+
+/// A transaction is large once the relay has read this many of its events.
+const LARGE_TRANSACTION: u64 = 100;
 
 /// Slot measurements older than this are omitted.
 pub(crate) const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
@@ -127,13 +131,27 @@ impl<'a> Facts<'a> {
         Some(self.behind_seconds()?.max(age(seen)).max(age(self.oldest_deferred())))
     }
 
-    /// Returns when the oldest deferred event was deferred, unless it may be a failed one, or wait for an operator's
-    /// pause.
+    /// Returns when the oldest deferred event was deferred, apart from those of paused and limited topics.
     fn oldest_deferred(&self) -> Option<Timestamp> {
-        let counts = self.snapshot.dlq_entries.counts();
-        let has_only_deferred = counts.deferred > 0 && counts.failed + counts.parked == 0;
-        let is_late = has_only_deferred && self.snapshot.pauses.is_empty();
-        self.snapshot.oldest_dead_letter.filter(|_| is_late)
+        let late = self.waiting_topics().iter().filter(|topic| !topic.is_intended(&self.snapshot.pauses));
+        late.map(|topic| topic.since).min()
+    }
+
+    pub(crate) fn age_of(&self, time: Timestamp) -> Duration {
+        self.wall.since(time).unwrap_or_default()
+    }
+
+    pub(crate) fn waiting_topics(&self) -> &[WaitingTopic] {
+        let has_deferred = self.snapshot.dlq.is_some() && self.snapshot.dlq_entries.counts().deferred > 0;
+        if has_deferred { &self.snapshot.waiting_topics } else { &[] }
+    }
+
+    /// Returns whether the relay is in the middle of a large transaction. The WAL position does not show how much of
+    /// that is left.
+    pub(crate) fn is_in_large_transaction(&self) -> bool {
+        self.snapshot.link.as_ref().is_some_and(|StreamSnapshot { view, .. }| {
+            view.rows_in_open_transaction >= LARGE_TRANSACTION.max(view.pending.records as u64)
+        })
     }
 
     /// Returns the number of events that are not settled. In WAL mode, those that were not received are estimated.
@@ -151,10 +169,10 @@ impl<'a> Facts<'a> {
         let pending = self.pending_events().filter(|_| self.snapshot.link.is_some()).map(Events::count);
         let Some(poll) = self.snapshot.poll else {
             let dlq = self.snapshot.dlq.as_ref().map(|_| self.snapshot.dlq_entries.counts()).unwrap_or_default();
-            // The WAL position does not show how much of a large transaction is left.
-            let is_lower_bound = self.snapshot.link.as_ref().is_some_and(|StreamSnapshot { view, .. }| {
-                !view.wants_frames && pending < Some(2 * view.pending.records as u64)
-            });
+            let is_lower_bound = self.is_in_large_transaction()
+                || self.snapshot.link.as_ref().is_some_and(|StreamSnapshot { view, .. }| {
+                    !view.wants_frames && pending < Some(2 * view.pending.records as u64)
+                });
             let precision = if is_lower_bound { Precision::LowerBound } else { Precision::Estimate };
             return Events { pending, dlq, precision, ..Events::default() };
         };

@@ -13,17 +13,21 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::HeaderValue;
+use indicatif::HumanDuration;
 use sha2::{Digest as _, Sha256};
 use walpost_core::codes;
+use walpost_core::dlq::deferral::Deferred;
 use walpost_core::problem::hint::Hint;
 use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::Usage;
 
 use self::dead_letters::ListingCache;
 use self::history::History;
+use self::report::Topic;
 use self::report::{DeadLetters, Details, Gauges, Level, Report};
 use super::metrics::{About, Facts};
 use super::status::Snapshot;
+use crate::output::counted;
 use crate::report::{self as words, Events, Movement, Relay, Route, Wal};
 
 /// The route that serves the [`Report`].
@@ -47,6 +51,9 @@ pub(super) fn content_security_policy() -> HeaderValue {
     );
     HeaderValue::try_from(policy).expect("the policy is ASCII")
 }
+
+/// Rows choose the topics, so any number can be waiting.
+const MAX_WAITING_TOPICS: usize = 20;
 
 /// The inputs of one report.
 pub(super) struct Inputs<'a> {
@@ -158,8 +165,42 @@ fn events(inputs: &Inputs<'_>) -> Events {
     events
 }
 
+/// Returns the first topics that are waiting or paused, each with its state in words.
+fn waiting_topics(facts: &Facts<'_>) -> Vec<(String, String)> {
+    let paused = &facts.pauses().topics;
+    let mut states = Vec::new();
+    for waiting in facts.waiting_topics().iter().take(MAX_WAITING_TOPICS) {
+        let Some(name) = waiting.name() else { continue };
+        let state = match &waiting.reason {
+            _ if paused.contains_key(&*name) => "paused",
+            Deferred::Behind { is_limited: true, .. } => "at its rate limit",
+            reason if matches!(reason, Deferred::Behind { .. }) || reason.is_paused() => "catching up",
+            _ => "closed",
+        };
+        let age = HumanDuration(facts.age_of(waiting.since));
+        states.push((
+            name.to_string(),
+            format!("{state}; {} waiting, the oldest for {age}", counted(waiting.events, "event")),
+        ));
+    }
+    for name in paused.keys().take(MAX_WAITING_TOPICS) {
+        if states.iter().all(|(other, _)| other != name) {
+            states.push((name.clone(), "paused".to_owned()));
+        }
+    }
+    states
+}
+
 fn details(inputs: &Inputs<'_>, has_dead_letters: bool) -> Details {
-    let (topics, topic_count) = inputs.history.topics();
+    let (mut topics, mut topic_count) = inputs.history.topics();
+    // The waiting topics come first, also those that have had no event since the start.
+    for (name, state) in waiting_topics(inputs.facts).into_iter().rev() {
+        let name = report::shortened(&name);
+        let known = topics.iter().position(|topic| topic.name == name).map(|index| topics.remove(index));
+        let new = Topic { name, events: 0, events_per_second: 0.0, bytes_per_second: 0.0, waiting: None };
+        topics.insert(0, Topic { waiting: Some(state), ..known.unwrap_or(new) });
+    }
+    topic_count = topic_count.max(topics.len());
     Details {
         relay: inputs.about.relay.to_string(),
         database: inputs.about.database.to_string(),

@@ -346,6 +346,7 @@ impl Recorder {
         snapshot.durable = Some((session.durable_position(), dlq.open));
         snapshot.dlq_entries.open = dlq.open;
         snapshot.dlq_entries.failed = session.failed_dead_letters();
+        snapshot.rate_limited_rows = session.rate_limited_rows();
         snapshot.dlq = Some(dlq);
         snapshot.totals.clone_from(&self.totals);
         snapshot.checkpointed_at = self.checkpointed_at;
@@ -399,10 +400,16 @@ fn next_snapshot(
     };
     let has_no_dlq_progress = |before: &&StreamSnapshot| dlq_counts(&before.view) == dlq_counts(&view);
     let dlq_due_since = before.filter(has_no_dlq_progress).and_then(|stream| stream.dlq_due_since);
+    // A burst for a waiting topic gets no acknowledgement, but its rows settle all the same.
+    let has_settled = has_acknowledged
+        || before.is_some_and(|before| {
+            let stored = |view: &View| (view.counters.failed, view.counters.parked);
+            stored(&before.view) != stored(&view) && view.stall_reason.is_none()
+        });
     let since = |is_active: bool, since: Option<Moment>| is_active.then(|| since.unwrap_or(now));
     let kept = |moment: Option<Moment>, has_changed: bool| moment.filter(|_| !has_changed).unwrap_or(now);
     StreamSnapshot {
-        acknowledged_at: kept(before.map(|stream| stream.acknowledged_at), has_acknowledged || !was_already_pending),
+        acknowledged_at: kept(before.map(|stream| stream.acknowledged_at), has_settled || !was_already_pending),
         progressed_at: kept(before.map(|stream| stream.progressed_at), has_progressed || !view.wants_frames),
         held_since: since(view.stall_reason.is_some(), before.and_then(|stream| stream.held_since)),
         undescribed_since: since(view.awaits_description, before.and_then(|stream| stream.undescribed_since)),

@@ -22,7 +22,9 @@ use super::clock::Clock;
 use super::findings::Findings;
 use super::guard::Assessment;
 use super::horizon::Horizon;
-use super::measurements::{BackfillProgress, DlqMeasurement, KeptRows, Publishing, Reconciliation, SpanCounts};
+use super::measurements::{
+    BackfillProgress, DlqMeasurement, KeptRows, Publishing, Reconciliation, SpanCounts, WaitingTopic,
+};
 use super::takeover::{Role, Takeover};
 
 /// How often the event loop's thread records a heartbeat.
@@ -125,6 +127,10 @@ pub(crate) struct Snapshot {
     pub progress: Option<Report>,
     pub walsender: Option<Walsender>,
     pub dlq_entries: DlqMeasurement,
+    /// The topics for which events are deferred, oldest first.
+    pub waiting_topics: Arc<[WaitingTopic]>,
+    /// The open entries that only wait for the rate limit of their topic.
+    pub rate_limited_rows: u64,
     /// The number of gaps that the relay's last check of its outboxes has found.
     pub open_gaps: usize,
     /// The topic of the last record that has failed.

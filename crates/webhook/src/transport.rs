@@ -57,6 +57,10 @@ impl Destination for Options {
         Some(Requests { timeout: self.timeout, messages: 1 })
     }
 
+    fn has_address_per_topic(&self) -> bool {
+        self.url.depends_on_topic()
+    }
+
     fn validate(&self, message: &Message) -> Result<(), SendError> {
         request::build(self, message, 0).map(drop)
     }

@@ -13,6 +13,8 @@ section! {
         "The row waits in the DLQ, and is sent automatically once its topic opens.";
     ROWS_DEFERRED = "rows_deferred" (Lasting):
         "Events are [deferred](dead-letters.md#closed-topics). Open their topic, or deploy the file with their outbox.";
+    TOPIC_RATE_LIMITED = "topic_rate_limited" (Passing):
+        "Events wait for the [rate limit of their topic](protection.md#limit-one-topic), and go out by themselves.";
     SHARED_KEY_DEFERRED = "shared_key_deferred":
         "The next event must follow deferred events of another outbox, which have the same key and topic. Fix the \
          cause of `rows_deferred`.";

@@ -4,20 +4,21 @@
 //! things:
 //!
 //! - It publishes the row.
-//! - It dead-letters the row, because the row is bad, its route is closed or its key is parked. This decision is final,
-//!   and parks the key for all later rows.
+//! - It dead-letters the row, because the row is bad, its topic is waiting or its key is parked. This decision is final,
+//!   and applies to all later rows of that key or topic.
 //! - It *holds* the row, because dead-lettering it would exceed a DLQ limit, or because it must follow the deferred
 //!   rows of another outbox.
 //! - It waits briefly, because the row's key is about to be unparked.
 //!
 //! A held or waiting row blocks all later rows. Only replays pass it, because they make room in the DLQ.
 //!
-//! [`admission`] limits how much is pending, [`retry`], [`by_key`] and [`closed_routes`] handle failed deliveries, and
-//! [`replay`] queues marked dead letters.
+//! [`admission`] limits how much is pending, [`retry`], [`by_key`] and [`closed_routes`] handle failed deliveries,
+//! [`replay`] queues marked dead letters, and [`queued`] sends the rows that have waited for their topic.
 
 mod admission;
 mod by_key;
 mod closed_routes;
+mod queued;
 mod replay;
 mod retry;
 
@@ -85,6 +86,10 @@ pub(crate) struct Dispatcher<P> {
     closed_topics: BTreeMap<Arc<str>, ClosedTopic>,
     /// The cause with which the rows of each paused topic are deferred.
     paused_topics: BTreeMap<Arc<str>, Cause>,
+    /// Whether the sink's addresses depend on the key, so that a closed one says nothing about the topic's other keys.
+    pub(crate) addresses_by_key: bool,
+    /// The rows before this ticket have counted toward the rate limits of their topics.
+    counted_until: Ticket,
 }
 
 /// A row that must be dead-lettered, but would exceed a DLQ limit.
@@ -102,8 +107,12 @@ enum Decision {
     DeadLetter(Cause),
     /// Leave a replay in the DLQ with this reason, because its topic is not due for a probe.
     Return(DeadLetterId, Cause),
+    /// Leave a row in its topic's queue, which has closed.
+    Withdraw,
+    /// Close the row's queue for this reason.
+    Close(Failure),
     Hold(Failure),
-    /// Wait until this time for the row's key to be unparked.
+    /// Wait until this time for the row's key to be unparked, or for its topic's queue to end.
     Wait(Moment),
     /// Publish with nothing else in flight. Used to retry a held row or a failed replay.
     PublishAlone,
@@ -139,6 +148,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
             failing: BTreeMap::new(),
             closed_topics: BTreeMap::new(),
             paused_topics: BTreeMap::new(),
+            addresses_by_key: false,
+            counted_until: Ticket(0),
         }
     }
 
@@ -170,10 +181,15 @@ impl<P: Copy + Ord> Dispatcher<P> {
         while self.may_publish() {
             let ticket = self.ledger.next_waiting()?;
             match self.decide(ticket, now) {
-                Decision::Publish => return self.dispatch(self.part_of(ticket), ticket),
+                Decision::Publish => {
+                    self.count_toward_topic_limit(ticket, now);
+                    return self.dispatch(self.part_of(ticket), ticket);
+                }
                 Decision::PublishAlone => return self.dispatch(Some(Part::Single), ticket),
-                Decision::DeadLetter(cause) => self.begin_dead_letter(ticket, cause),
+                Decision::DeadLetter(cause) => self.begin_dead_letter(ticket, cause, now),
                 Decision::Return(id, reason) => self.return_replay(ticket, id, reason),
+                Decision::Withdraw => self.withdraw_queued(ticket),
+                Decision::Close(reason) => self.hold_queue(ticket, &reason, now),
                 Decision::Hold(limit_error) => {
                     self.hold(ticket, limit_error, now);
                     return self.dispatch_replay(now);
@@ -201,15 +217,19 @@ impl<P: Copy + Ord> Dispatcher<P> {
             let ticket = self.ledger.next_replay()?;
             match self.decide(ticket, now) {
                 Decision::Return(id, reason) => self.return_replay(ticket, id, reason),
+                Decision::DeadLetter(cause) => self.begin_dead_letter(ticket, cause, now),
+                Decision::Withdraw => self.withdraw_queued(ticket),
+                Decision::Close(reason) => self.hold_queue(ticket, &reason, now),
                 Decision::PublishAlone => return self.dispatch(Some(Part::Single), ticket),
-                _ => return self.dispatch(None, ticket),
+                Decision::Publish | Decision::Hold(_) | Decision::Wait(_) => return self.dispatch(None, ticket),
             }
         }
     }
 
     /// Returns the next command for the DLQ store. Returns a write only if `allow_writes` is set.
     pub(crate) fn next_command(&mut self, allow_writes: bool, now: Moment) -> Option<DlqCommand> {
-        self.dlq.next_command(&self.ledger, allow_writes, now)
+        let drain_window = Window { records: self.window.records / 2, bytes: self.window.bytes / 2 };
+        self.dlq.next_command(&self.ledger, allow_writes, drain_window, now)
     }
 
     /// Accepts a dead letter that is marked for replay or drop.
@@ -231,9 +251,12 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     /// Builds the dead letter for a row that is being dead-lettered.
     pub(crate) fn dead_letter(&self, ticket: Ticket, cause: Cause) -> Option<DeadLetter> {
-        let Item { identity, made, origin: Origin::Log(row) } = self.ledger.item(ticket)? else { return None };
+        let Item { identity, made, origin } = self.ledger.item(ticket)?;
+        let row = origin.row()?;
         let mut dead_letter = self.dlq.fields.dead_letter(row, *identity, cause, made.as_ref().ok().cloned());
-        if let Some(key) = self.dlq.queued_key(ticket) {
+        if dead_letter.cause.is_queued() {
+            self.dlq.use_route_of_queue(&mut dead_letter, row);
+        } else if let Some(key) = self.dlq.queued_key(ticket) {
             dead_letter.table = key.table.clone();
             dead_letter.parking_key = Some(key.clone());
         }
@@ -242,6 +265,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     /// Settles a row whose dead letter is now durable.
     pub(crate) fn dead_lettered(&mut self, ticket: Ticket, is_new: bool) {
+        self.cancel_replays_after_separated(ticket);
         if !self.dlq.write_confirmed(ticket, is_new) {
             self.stale_reports += 1;
             return;
@@ -276,6 +300,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                     self.throttle.refund(record);
                 }
             }
+            Refusal::Failed(failure) if self.queued_row_failed(ticket, &failure, now) => {}
             Refusal::Failed(failure) if failure.class == Class::Route && self.defer(ticket, &failure, now) => {}
             Refusal::Failed(failure) if self.count_attempt(ticket, &failure, was_alone, now) => {
                 self.back_off(failure, now);
@@ -290,6 +315,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let was_alone = self.is_alone(ticket);
         let item = self.ledger.item(ticket);
         let sent = item.map(|item| (item.identity, item.replay_id()));
+        let queued = item.and_then(Item::queued).map(|queued| (queued.id, Arc::clone(&queued.topic)));
         let committed = if outcome.is_ok() { item.and_then(Item::commit_time) } else { None };
         if (self.bisection.attempts.has_closed_topics() || !self.closed_topics.is_empty())
             && outcome.is_ok()
@@ -312,6 +338,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         match outcome {
             Ok(()) => {
                 match sent {
+                    _ if let Some((id, topic)) = &queued => self.queued_row_delivered(*id, topic, now),
                     _ if is_cancelled => {}
                     Some((_, Some(id))) => self.replay_delivered(id),
                     Some((row, None)) => self.forget_suspect(row),
@@ -319,6 +346,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 }
                 self.note_progress(ticket);
             }
+            Err(failure) if self.queued_row_failed(ticket, &failure, now) => {}
             Err(failure) if self.defer(ticket, &failure, now) => {}
             Err(failure) if self.concerns_one_key(ticket, &failure) => self.key_failed(ticket, failure, now),
             Err(failure) => {
@@ -394,8 +422,17 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let (identity, made, row) = match self.ledger.item(ticket) {
             Some(Item { identity, made, origin: Origin::Log(row) }) => (identity, made, row),
             Some(Item { origin: Origin::Replay(id), .. }) => return self.decide_replay(ticket, *id, now),
+            Some(Item { identity, made, origin: Origin::Queued(queued) }) => {
+                return self.decide_queued(ticket, *identity, made, queued);
+            }
             None => return Decision::Publish,
         };
+        if !self.dlq.topics.is_empty()
+            && let Ok(record) = made
+            && let Some(queue) = self.dlq.topics.get(&record.topic)
+        {
+            return self.decide_behind_queue(ticket, *identity, row, queue, now);
+        }
         let status = match self.dlq.key_status(ticket, *identity, row, now) {
             // The wait needs a commit, which cannot happen in the middle of a source transaction.
             KeyStatus::Unparking { needs_commit: true, .. } if !self.ledger.is_between_transactions() => {
@@ -422,11 +459,12 @@ impl<P: Copy + Ord> Dispatcher<P> {
             (Err(error), _) => Cause::Row(Arc::clone(&error.problem)),
             (Ok(record), _) if let Some(cause) = self.paused_topics.get(&record.topic) => cause.clone(),
             (Ok(_), Some(cause)) => cause.clone(),
-            (Ok(_), None) => match self.closed_topic(ticket) {
+            (Ok(record), None) => match self.closed_topic(ticket) {
                 Some(closed) => closed.cause.clone(),
-                None => return Decision::Publish,
+                None => return self.decide_by_topic_limit(ticket, *identity, record, row, now),
             },
         };
+        let cause = if self.dlq.topics.has_room() { cause } else { cause.by_key() };
         match self.dlq.limit_error(ticket, *identity, &cause, row) {
             None => Decision::DeadLetter(cause),
             Some(_) if cause != Cause::Parked && retry.is_some_and(|(_, retry_at)| now >= *retry_at) => {
@@ -438,6 +476,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     fn decide_replay(&self, ticket: Ticket, id: DeadLetterId, now: Moment) -> Decision {
         if let Some(cause) = self.paused_replay(ticket, id) {
+            return Decision::Return(id, cause);
+        }
+        if let Some(cause) = self.replay_behind_queue(ticket, id) {
             return Decision::Return(id, cause);
         }
         match self.closed_topic(ticket) {
@@ -492,10 +533,21 @@ impl<P: Copy + Ord> Dispatcher<P> {
         self.held = Some(HeldRow { ticket, limit_error, retry });
     }
 
-    fn begin_dead_letter(&mut self, ticket: Ticket, cause: Cause) {
-        let Some(Item { identity, origin: Origin::Log(row), .. }) = self.ledger.item(ticket) else { return };
+    fn begin_dead_letter(&mut self, ticket: Ticket, cause: Cause, now: Moment) {
+        let Some(Item { identity, made, origin }) = self.ledger.item(ticket) else { return };
         let identity = *identity;
-        self.dlq.queue_write(ticket, identity, cause, row);
+        match (origin, made, cause) {
+            (Origin::Log(row), Ok(record), Cause::Queued(reason)) => {
+                let probe_at = self.first_probe_at(&record.topic, now);
+                self.dlq.queue_append(ticket, identity, row, &record.topic, reason, probe_at);
+            }
+            (Origin::Log(row), _, cause) => self.dlq.queue_write(ticket, identity, cause, row),
+            (Origin::Queued(queued), _, cause) => {
+                self.bisection.forget_replay(queued.id, true);
+                self.dlq.queue_separation(ticket, identity, cause, queued);
+            }
+            (Origin::Replay(_), ..) => return,
+        }
         self.ledger.begin_dead_letter(ticket);
         self.held.take_if(|held| held.ticket == ticket);
         self.forget_suspect(identity);

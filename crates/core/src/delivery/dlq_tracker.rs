@@ -32,12 +32,14 @@ mod inventory;
 mod limit_errors;
 mod open_entries;
 mod queue;
+mod queued_rows;
 mod replays;
 mod same_key;
 mod shared_topics;
 mod unparking;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use limit_errors::{flood_limit_error, key_limit_error, parked_limit_error};
 use open_entries::{Footprint, KeyEntries, OpenEntries};
@@ -46,13 +48,16 @@ pub(crate) use unparking::KeyStatus;
 
 use crate::codes;
 use crate::delivery::ledger::Ledger;
+use crate::delivery::topic_queues::TopicQueues;
 use crate::diagnostics::failure::{Class, Failure};
-use crate::dlq::deferral::Deferral;
+use crate::dlq::deferral::{Deferral, Deferred};
+use crate::dlq::topic_queue::QueueStep;
 use crate::dlq::{Cause, Conclusion, DeadLetterId, Inventory, Marked, ParkingKey, Policy, TableNames, WalRow};
-use crate::port::Ticket;
+use crate::port::{Ticket, Window};
 use crate::position::{Identity, Place};
 use crate::problem::Problem;
 use crate::router::row_fields::RowFields;
+use crate::table::TableName;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
@@ -68,6 +73,10 @@ pub(crate) struct DlqTracker {
     pub(crate) fields: RowFields,
     pub(crate) deferral: Deferral,
     open: OpenEntries,
+    /// The rows that wait for their topic. They are not among the open entries.
+    pub(crate) topics: TopicQueues,
+    /// The latest row that was appended to a topic's queue.
+    last_append: Ticket,
     /// The table names under which each relation has, or had, dead letters.
     pub(crate) table_names: TableNames,
 
@@ -100,8 +109,10 @@ pub(crate) struct DlqTracker {
     uncommitted_writes: u64,
     /// Replays that wait for the description of their relation.
     pub(crate) unrouted: Vec<Marked>,
-    /// Whether that description has been requested.
-    is_describe_requested: bool,
+    /// The relation whose description the buffered page of a topic's queue waits for, and its outbox.
+    pub(crate) undescribed_page: Option<(u32, TableName)>,
+    /// The relation of the outstanding request for a description.
+    describe_request: Option<u32>,
     inventory: InventoryState,
     /// Whether the counts may be wrong, so that only a whole inventory will do.
     needs_whole_inventory: bool,
@@ -132,6 +143,7 @@ pub(crate) enum DlqCommand {
     Write(Ticket, Cause),
     Conclude(DeadLetterId, Conclusion),
     TakeInventory,
+    Step(QueueStep),
 }
 
 /// A row to write to the DLQ store.
@@ -144,6 +156,16 @@ struct QueuedWrite {
     /// Whether the write must wait until all earlier rows are settled or being dead-lettered. If not, an earlier write
     /// with the same key has already waited.
     waits_for_earlier: bool,
+    /// Set if the row enters or leaves a topic's queue.
+    movement: Option<Movement>,
+}
+
+#[derive(Debug)]
+struct Movement {
+    topic: Arc<str>,
+    bytes: u64,
+    /// The row's ID if it is being separated, and `None` if it is being appended.
+    separated: Option<DeadLetterId>,
 }
 
 /// Whether the tracker needs an inventory from the store.
@@ -165,6 +187,8 @@ impl DlqTracker {
                 first: Some(first),
                 ..KeyEntries::since(Ticket(0))
             }),
+            topics: TopicQueues::default(),
+            last_append: Ticket(0),
             writes: Queue::default(),
             blocked_by: None,
             isolates_keys: false,
@@ -180,7 +204,8 @@ impl DlqTracker {
             uncommitted_conclusions: BTreeMap::new(),
             uncommitted_writes: 0,
             unrouted: Vec::new(),
-            is_describe_requested: false,
+            undescribed_page: None,
+            describe_request: None,
             inventory: InventoryState::Current,
             needs_whole_inventory: false,
             emptied_keys: Vec::new(),
@@ -212,6 +237,7 @@ impl DlqTracker {
                 }
                 Some(flood_limit_error(self.open.roots, self.uncommitted_writes, self.policy.flood_limit, problem))
             }
+            Cause::Queued(_) => self.queue_limit_error(ticket, row),
             Cause::Deferred(deferred) if self.exceeds_key_limit(ticket, identity, row) => {
                 Some(key_limit_error(self.parked_keys(), deferred.problem()))
             }
@@ -245,6 +271,12 @@ impl DlqTracker {
 
     /// Queues a row for the DLQ, and parks its key.
     pub(super) fn queue_write(&mut self, ticket: Ticket, identity: Identity, cause: Cause, row: &WalRow) {
+        let write = self.park(ticket, identity, cause, row);
+        self.insert_write(write);
+    }
+
+    /// Counts a row as an open entry, and returns its write.
+    fn park(&mut self, ticket: Ticket, identity: Identity, cause: Cause, row: &WalRow) -> QueuedWrite {
         let is_root = cause.is_root();
         let is_follower = cause == Cause::Parked;
         let place = Place::of(identity, row.commit_time);
@@ -255,7 +287,7 @@ impl DlqTracker {
             self.table_names.entry(row.head.relation_id()).or_default().insert(key.table.clone());
         }
         let parked_bytes = if is_root { 0 } else { row.stored_bytes(self.policy.keep) };
-        let footprint = Footprint { key, is_root, is_deferred: cause.is_deferred(), parked_bytes };
+        let footprint = Footprint { key, is_root, is_deferred: cause.is_deferred(), is_queued: false, parked_bytes };
         self.open.add(&footprint, ticket, place);
         if let Some(entries) = footprint.key.as_ref().and_then(|key| self.open.key_entries_mut(key)) {
             if is_follower { entries.followers += 1 } else { entries.cancel_unparking() }
@@ -263,9 +295,15 @@ impl DlqTracker {
         if self.is_transactional {
             self.uncommitted_writes += 1;
         }
+        QueuedWrite { ticket, place, cause, footprint, waits_for_earlier, movement: None }
+    }
+
+    fn insert_write(&mut self, write: QueuedWrite) {
         // Keep WAL order: this row may have been in flight when a later row was queued.
-        let later = self.writes.unsubmitted().position(|other| other.ticket > ticket);
-        self.writes.insert(later, QueuedWrite { ticket, place, cause, footprint, waits_for_earlier });
+        let is_last = self.writes.items.back().is_none_or(|last| last.ticket < write.ticket);
+        let later =
+            if is_last { None } else { self.writes.unsubmitted().position(|other| other.ticket > write.ticket) };
+        self.writes.insert(later, write);
     }
 
     /// Returns the next command for the store. Returns a write only if `allow_writes` is set.
@@ -275,6 +313,7 @@ impl DlqTracker {
         &mut self,
         ledger: &Ledger<impl Copy + Ord>,
         allow_writes: bool,
+        drain_window: Window,
         now: Moment,
     ) -> Option<DlqCommand> {
         if self.retry_at.is_some_and(|until| now < until) {
@@ -296,7 +335,8 @@ impl DlqTracker {
         if self.inventory == InventoryState::Needed {
             return Some(self.take_inventory());
         }
-        None
+        // A step follows the repeated writes. Otherwise it could delete a row that one of them then appends again.
+        self.topics.next_step(drain_window, now).map(DlqCommand::Step)
     }
 
     fn take_inventory(&mut self) -> DlqCommand {
@@ -308,6 +348,11 @@ impl DlqTracker {
     fn is_next_write_blocked(&mut self, ledger: &Ledger<impl Copy + Ord>) -> bool {
         let waits_for_earlier = |write: &&QueuedWrite| write.waits_for_earlier && !self.is_transactional;
         let Some(next) = self.writes.unsubmitted().next().filter(waits_for_earlier) else { return false };
+        if self.isolates_keys
+            && let Some(Movement { topic, .. }) = &next.movement
+        {
+            return self.is_append_blocked(ledger, next.ticket, &Arc::clone(topic));
+        }
         if self.isolates_keys {
             // For the same write, the search continues where it stopped.
             let from = if self.blocked_write == Some(next.ticket) { self.blocked_by } else { None };
@@ -322,9 +367,13 @@ impl DlqTracker {
     /// Handles a confirmed write. Returns `false` if `ticket` is not the oldest submitted write.
     pub(super) fn write_confirmed(&mut self, ticket: Ticket, is_new: bool) -> bool {
         let Some(write) = self.writes.confirm(|write| write.ticket == ticket) else { return false };
-        match write.cause {
+        match &write.cause {
             Cause::Parked => self.counts.parked += 1,
-            Cause::Row(_) | Cause::Route(_) | Cause::Deferred(_) => self.counts.failed += 1,
+            Cause::Queued(reason) if matches!(**reason, Deferred::Behind { .. }) => self.counts.parked += 1,
+            Cause::Row(_) | Cause::Route(_) | Cause::Deferred(_) | Cause::Queued(_) => self.counts.failed += 1,
+        }
+        if let Some(movement) = &write.movement {
+            self.moved(movement, is_new);
         }
         let key_of_duplicate = if is_new { None } else { write.footprint.key.as_ref() };
         if let Some(entries) = key_of_duplicate.and_then(|key| self.open.key_entries_mut(key)) {
@@ -332,6 +381,7 @@ impl DlqTracker {
         }
         match (is_new, self.is_transactional) {
             (true, _) => {}
+            (false, _) if write.footprint.is_queued => {}
             // Either the dead letter was open and counted when the session began, or it is already sent or dropped,
             // which happens after a checkpoint is moved back.
             (false, true) => {
@@ -369,6 +419,7 @@ impl DlqTracker {
         let is_read = self.writes.submitted == 0 && self.conclusions.submitted == 0;
         self.has_inventory_failed = self.inventory == InventoryState::Requested && is_read;
         self.cancel_all_unparking();
+        self.topics.store_failed();
         self.resubmit_at(until);
         let verb = if is_read { "read" } else { "write to" };
         let problem = Problem::new(codes::DLQ_STORE_FAILED, format!("cannot {verb} the DLQ")).because(cause);
@@ -388,7 +439,8 @@ impl DlqTracker {
 
     /// Returns whether no write awaits an answer and all conclusions are stored.
     pub(crate) fn is_idle(&self) -> bool {
-        self.writes.submitted == 0 && !self.has_unsaved_conclusions()
+        let has_queue_work = self.topics.is_awaiting_store() || self.topics.has_undeleted_rows();
+        self.writes.submitted == 0 && !self.has_unsaved_conclusions() && !has_queue_work
     }
 
     /// Returns whether any conclusion has not been confirmed by the store.
@@ -398,7 +450,8 @@ impl DlqTracker {
 
     /// Returns whether any submitted command is unanswered.
     pub(crate) fn is_awaiting_store(&self) -> bool {
-        self.writes.submitted > 0 || self.conclusions.submitted > 0 || self.inventory == InventoryState::Requested
+        let awaits_read = self.inventory == InventoryState::Requested || self.topics.is_awaiting_store();
+        self.writes.submitted > 0 || self.conclusions.submitted > 0 || awaits_read
     }
 
     /// Returns when to retry the queued commands, if they are waiting for a backoff.
@@ -406,7 +459,9 @@ impl DlqTracker {
         let has_work = !self.writes.items.is_empty()
             || !self.conclusions.items.is_empty()
             || self.inventory == InventoryState::Needed;
-        self.retry_at.filter(|until| has_work && *until > now)
+        let step_at = self.topics.deadline();
+        let retry_at = self.retry_at.filter(|until| (has_work || step_at.is_some()) && *until > now);
+        retry_at.or(step_at.filter(|step_at| *step_at > now))
     }
 
     pub(super) fn stall_reason(&self) -> Option<&Failure> {
@@ -417,8 +472,11 @@ impl DlqTracker {
         self.open.keys.values().map(BTreeMap::len).sum()
     }
 
+    /// Returns the number of open dead letters, including the rows in topic queues.
     pub(crate) fn open_count(&self) -> u64 {
+        // The size of a queue may be too low.
         self.open.count
+            + self.topics.size().rows.max(self.topics.iter().filter(|(_, queue)| queue.is_sending()).count() as u64)
     }
 
     /// Returns the number of open dead letters that have failed themselves.

@@ -7,9 +7,11 @@
 //! The ledger also owns the records, so that they can be published again in WAL order after a failure.
 //!
 //! A replayed dead letter is queued after the rows that were read before it. It does not count as pending and does not
-//! hold back the watermark. A session that ends may forget it, because it stays marked in the DLQ.
+//! hold back the watermark. A session that ends may forget it, because it stays marked in the DLQ. A row of a
+//! topic's queue counts as a replay here.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use slab::Slab;
 
@@ -49,16 +51,42 @@ pub enum Origin {
     Log(WalRow),
     /// A replay of this dead letter.
     Replay(DeadLetterId),
+    /// A row of a topic's queue.
+    Queued(Box<QueuedRow>),
 }
+
+/// A row that was read from a [topic's queue](crate::dlq::topic_queue).
+#[derive(Debug)]
+pub struct QueuedRow {
+    /// Its ID in the store.
+    pub id: DeadLetterId,
+    /// The topic of the queue.
+    pub topic: Arc<str>,
+    /// The row.
+    pub row: WalRow,
+    /// Whether its key can be read, so that the later rows of that key can be parked behind it.
+    pub has_known_key: bool,
+}
+
+impl Origin {
+    /// Returns the row, unless the item is the replay of a dead letter.
+    pub(crate) fn row(&self) -> Option<&WalRow> {
+        match self {
+            Self::Log(row) => Some(row),
+            Self::Queued(queued) => Some(&queued.row),
+            Self::Replay(_) => None,
+        }
+    }
+}
+
+/// The ledger removes the settled entries that follow an unsettled replay each time that it has grown by this many.
+const COMPACTION_STEP: usize = 1024;
 
 impl Item {
     /// Returns the bytes that the item counts against the memory limit, including the frame that it keeps alive.
     #[must_use]
     pub fn weight(&self) -> usize {
-        let frame = match &self.origin {
-            Origin::Log(row) => row.insert.as_ref(),
-            Origin::Replay(_) => &[],
-        };
+        let frame = self.origin.row().map_or(&[][..], |row| &row.insert);
         let extra = self.made.as_ref().map_or(0, |record| record.weight_beside(frame));
         Record::OVERHEAD + frame.len() + extra
     }
@@ -68,7 +96,15 @@ impl Item {
     pub fn replay_id(&self) -> Option<DeadLetterId> {
         match self.origin {
             Origin::Replay(id) => Some(id),
-            Origin::Log(_) => None,
+            Origin::Log(_) | Origin::Queued(_) => None,
+        }
+    }
+
+    /// Returns the row if it comes from a topic's queue.
+    pub(crate) fn queued(&self) -> Option<&QueuedRow> {
+        match &self.origin {
+            Origin::Queued(queued) => Some(queued),
+            Origin::Log(_) | Origin::Replay(_) => None,
         }
     }
 
@@ -76,7 +112,7 @@ impl Item {
     pub(crate) fn commit_time(&self) -> Option<Timestamp> {
         match &self.origin {
             Origin::Log(row) => Some(row.commit_time),
-            Origin::Replay(_) => None,
+            Origin::Replay(_) | Origin::Queued(_) => None,
         }
     }
 
@@ -120,6 +156,10 @@ pub struct Ledger<P> {
     first_pending: u64,
     /// The ticket number at which the search for a waiting item starts.
     cursor: u64,
+    /// Likewise for a waiting replay.
+    replay_cursor: u64,
+    /// The number of entries at which the next [compaction](Self::compact) is due.
+    compact_at: usize,
     /// The number of WAL rows issued so far.
     events: u64,
     /// The ends of transactions that are not fully settled.
@@ -187,6 +227,8 @@ impl<P: Copy + Ord> Ledger<P> {
             next: first.0,
             first_pending: first.0,
             cursor: first.0,
+            replay_cursor: first.0,
+            compact_at: COMPACTION_STEP,
             events: 0,
             boundaries: VecDeque::new(),
             watermark: Watermark { position, commit_time, events: 0 },
@@ -266,12 +308,13 @@ impl<P: Copy + Ord> Ledger<P> {
     }
 
     /// Returns the first waiting replay, skipping waiting rows.
-    #[must_use]
-    pub fn next_replay(&self) -> Option<Ticket> {
+    pub fn next_replay(&mut self) -> Option<Ticket> {
         if self.replays.waiting == 0 {
             return None;
         }
-        let first = self.entries.iter().find(|entry| entry.is_waiting() && entry.is_replay())?;
+        let start = self.entries.partition_point(|entry| entry.number < self.replay_cursor);
+        let first = self.entries.range(start..).find(|entry| entry.is_waiting() && entry.is_replay())?;
+        self.replay_cursor = first.number;
         Some(Ticket(first.number))
     }
 
@@ -382,6 +425,7 @@ impl<P: Copy + Ord> Ledger<P> {
         self.waiting += 1;
         if is_replay {
             self.replays.waiting += 1;
+            self.replay_cursor = self.replay_cursor.min(ticket.0);
         }
         self.cursor = self.cursor.min(ticket.0);
         Report::Answered
@@ -539,6 +583,19 @@ impl<P: Copy + Ord> Ledger<P> {
             self.boundaries.pop_front();
             self.move_watermark_to(boundary);
         }
+        self.compact_at = self.compact_at.min(self.entries.len() + COMPACTION_STEP);
+        if self.replays.unsettled > 0 && self.entries.len() >= self.compact_at {
+            self.compact();
+        }
+    }
+
+    /// Removes the entries that only an unsettled replay keeps. A replay can take until a timeout, and the rows after it
+    /// must not fill the ledger meanwhile.
+    #[cold]
+    fn compact(&mut self) {
+        let first_pending = self.first_pending;
+        self.entries.retain(|entry| entry.item.is_some() || (entry.is_from_wal && entry.number > first_pending));
+        self.compact_at = self.entries.len() + COMPACTION_STEP;
     }
 
     fn move_watermark_to(&mut self, boundary: Boundary<P>) {

@@ -104,6 +104,10 @@ pub struct Filter {
     pub since: Option<TimeBound>,
     /// Matches rows dead-lettered before this time.
     pub until: Option<TimeBound>,
+    /// Matches only open entries that are not in a topic's queue, which can be very long. Only a listing applies it.
+    pub is_by_key: bool,
+    /// Narrows a listing to this event ID, if the store can do that.
+    pub event_id: Option<String>,
     /// The maximum number of matches.
     pub limit: Option<u32>,
 }

@@ -3,14 +3,17 @@
 //! The DLQ table stores a deferred row with the cause `route` and a reason of the form
 //! `[row_deferred] ROUTE is closed: CAUSE`. Only this module and the table's SQL know that format.
 //!
-//! Only the first row of a key is deferred. The later ones are parked, and follow it automatically.
+//! The rows of a waiting topic form a [queue](super::topic_queue). Where that is not possible, they are deferred *by
+//! key*: only the first row of a key is deferred, and the later ones are parked and follow it automatically.
 //!
 //! A row is also deferred if its table is *unlisted*: setup has recorded the table for the relay, but this instance's
 //! file lacks it. An instance that has the table *adopts* those rows before it streams. An instance that
 //! does not defer rows holds the stream at such a row.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use super::topic_queue::StoredQueue;
 use crate::codes;
 use crate::problem::Problem;
 use crate::problem::subject::Subject;
@@ -21,6 +24,9 @@ pub const PREFIX: &str = "[row_deferred] ";
 
 /// Separates the route from the cause in a reason.
 pub const SEPARATOR: &str = " is closed: ";
+
+/// Follows the route in the reason of a row that only waits for its turn.
+const CATCHING_UP: &str = " is catching up";
 
 /// The start of the reason of an unlisted table's row.
 pub const UNLISTED_PREFIX: &str = "[row_deferred] the outbox ";
@@ -37,6 +43,12 @@ pub struct Deferral {
     /// The tables whose open entries come from this cluster's WAL, and have the keys that the router gives them now. An
     /// older row of such a key was settled before the key's first entry was written.
     pub in_wal_order: BTreeSet<TableName>,
+    /// Whether a waiting topic gets a queue. Otherwise its rows are deferred by key.
+    pub has_topic_queues: bool,
+    /// Whether rows may join a queue that exists. Otherwise they hold the stream until it has ended.
+    pub may_append: bool,
+    /// The queues that earlier sessions have left.
+    pub queues: Vec<StoredQueue>,
 }
 
 /// An unlisted table, and the columns that identify its rows.
@@ -62,6 +74,13 @@ pub enum Deferred {
         /// Why it is closed.
         cause: Problem,
     },
+    /// The earlier rows of its topic, which are being sent.
+    Behind {
+        /// The topic's name for people.
+        route: String,
+        /// Whether the topic has a rate limit.
+        is_limited: bool,
+    },
     /// An instance whose file lists the row's table.
     Unlisted {
         /// The name for people, which is "the outbox" and the table.
@@ -77,6 +96,12 @@ impl Deferred {
         Self::Route { route: format!("the topic {topic:?}{event_type}"), cause: cause.of_topic(topic) }
     }
 
+    /// Returns the wait for the earlier rows of a topic.
+    #[must_use]
+    pub fn behind(topic: &str, is_limited: bool) -> Self {
+        Self::Behind { route: format!("the topic {topic:?}"), is_limited }
+    }
+
     pub(crate) fn unlisted(table: &TableName) -> Self {
         Self::Unlisted { route: format!("the outbox {table}") }
     }
@@ -85,7 +110,7 @@ impl Deferred {
     #[must_use]
     pub fn route(&self) -> &str {
         match self {
-            Self::Route { route, .. } | Self::Unlisted { route } => route,
+            Self::Route { route, .. } | Self::Behind { route, .. } | Self::Unlisted { route } => route,
         }
     }
 
@@ -98,11 +123,21 @@ impl Deferred {
     /// Returns it as a problem, whose stored line [`from_stored`](Self::from_stored) reads.
     #[must_use]
     pub fn problem(&self) -> Problem {
-        let closed = Problem::new(codes::ROW_DEFERRED, format!("{} is closed", self.route()))
-            .about(Subject::other(self.route()));
+        let route = self.route();
+        let state =
+            |state: &str| Problem::new(codes::ROW_DEFERRED, format!("{route}{state}")).about(Subject::other(route));
         match self {
-            Self::Route { cause, .. } => closed.because(cause),
-            Self::Unlisted { .. } => closed.cause("the file of the active instance does not list it"),
+            Self::Route { cause, .. } => state(" is closed").because(cause),
+            Self::Behind { is_limited, .. } => {
+                let mut problem = state(CATCHING_UP);
+                if *is_limited {
+                    problem =
+                        problem.because(Problem::new(codes::TOPIC_RATE_LIMITED, "[limits.topics] limits its rate"));
+                }
+                problem.topic = topic_in(route);
+                problem
+            }
+            Self::Unlisted { .. } => state(" is closed").cause("the file of the active instance does not list it"),
         }
     }
 
@@ -110,15 +145,24 @@ impl Deferred {
     #[must_use]
     pub fn from_stored(reason: &str) -> Option<Self> {
         let text = reason.strip_prefix(PREFIX)?;
+        if !text.contains(SEPARATOR)
+            && let Some((route, cause)) = text.split_once(CATCHING_UP)
+        {
+            return Some(Self::Behind { route: route.to_owned(), is_limited: !cause.is_empty() });
+        }
         let (route, cause) = text.split_once(SEPARATOR).unwrap_or((text, ""));
         if reason.starts_with(UNLISTED_PREFIX) {
             return Some(Self::Unlisted { route: route.to_owned() });
         }
         let mut cause = Problem::from_stored(codes::DESTINATION_ROUTE_CLOSED, cause);
-        // A topic's name has no quote.
-        cause.topic = route.split('"').nth(1).map(Into::into);
+        cause.topic = topic_in(route);
         Some(Self::Route { route: route.to_owned(), cause })
     }
+}
+
+/// Returns the topic in the name of a route. A topic's name has no quote.
+fn topic_in(route: &str) -> Option<Arc<str>> {
+    route.split('"').nth(1).map(Into::into)
 }
 
 #[cfg(test)]
@@ -137,6 +181,11 @@ mod tests {
             (
                 Deferred::for_topic("orders", Some("Paid"), missing.without_hint()),
                 "[row_deferred] the topic \"orders\" with the type \"Paid\" is closed: [topic_missing] no such topic",
+            ),
+            (Deferred::behind("orders", false), "[row_deferred] the topic \"orders\" is catching up"),
+            (
+                Deferred::behind("orders", true),
+                "[row_deferred] the topic \"orders\" is catching up: [topic_rate_limited] [limits.topics] limits its rate",
             ),
             (
                 Deferred::unlisted(&table),

@@ -134,7 +134,7 @@ impl Route {
 fn route_of(cause: &Cause) -> Option<&str> {
     let Cause::Deferred(deferred) = cause else { return None };
     match &**deferred {
-        Deferred::Route { route, .. } => Some(route),
+        Deferred::Route { route, .. } | Deferred::Behind { route, .. } => Some(route),
         Deferred::Unlisted { .. } => None,
     }
 }

@@ -384,6 +384,11 @@ impl Publisher {
         let has_attempt_limit = self.settings.max_attempts < u32::MAX;
         match failure.class {
             Class::Row => self.reject(position, failure.into()),
+            // The sink has given back the rows of a stuck topic. Like an outage, that must make no row dead.
+            Class::Route if failure.is_untried => {
+                entry.row.attempts = entry.row.attempts.saturating_sub(1);
+                self.fail(position, failure.into(), false);
+            }
             // The answer may concern only this key, so it must make no other row dead.
             Class::Route if has_attempt_limit || self.settings.on_closed_route == OnClosedRoute::DeadLetter => {
                 let is_final = is_last_attempt(&entry.row, &self.settings);

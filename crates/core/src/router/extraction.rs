@@ -58,6 +58,15 @@ impl Router {
         binding: &mut Binding,
         event: &Event<'_>,
     ) -> Result<Record, RouteError> {
+        let values = self.extracted_values(extractions, event)?;
+        self.route_complete(binding, &Event { cells: &extended(event.cells, &values), ..*event })
+    }
+
+    pub(super) fn extracted_values<'a>(
+        &self,
+        extractions: &[Extraction],
+        event: &Event<'a>,
+    ) -> Result<Vec<Option<Cow<'a, [u8]>>>, RowError> {
         let mut values = Vec::with_capacity(extractions.len());
         for extraction in extractions {
             values.push(match extraction {
@@ -65,9 +74,7 @@ impl Router {
                 Extraction::Null => None,
             });
         }
-        let mut cells = event.cells.to_vec();
-        cells.extend(values.iter().map(|value| value.as_deref().map_or(Cell::Null, Cell::Text)));
-        self.route_complete(binding, &Event { cells: &cells, ..*event })
+        Ok(values)
     }
 
     fn extract<'a>(
@@ -94,4 +101,11 @@ impl Router {
         };
         Err(column.error(code, &format!("{problem} for the field \"{name}\"")))
     }
+}
+
+/// Returns a row's cells, followed by the extracted values.
+pub(super) fn extended<'a>(cells: &[Cell<'a>], values: &'a [Option<Cow<'_, [u8]>>]) -> Vec<Cell<'a>> {
+    let mut cells = cells.to_vec();
+    cells.extend(values.iter().map(|value| value.as_deref().map_or(Cell::Null, Cell::Text)));
+    cells
 }

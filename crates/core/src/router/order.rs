@@ -34,6 +34,12 @@ impl Router {
         }
     }
 
+    /// Returns whether a failed row parks its key in several topics.
+    #[must_use]
+    pub fn orders_several_topics(&self) -> bool {
+        self.order_scope() == OrderScope::Key && self.routes.only_topic().is_none()
+    }
+
     /// Returns whether rows of one key with these routes keep their order.
     #[must_use]
     pub fn keeps_order(&self, one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
@@ -65,6 +71,18 @@ impl Router {
         match self.order_scope() {
             OrderScope::Key => self.routes.only_topic().cloned(),
             OrderScope::Route | OrderScope::Topic => self.topic_of(route),
+        }
+    }
+
+    /// Returns whether some row could go to this topic.
+    #[must_use]
+    pub fn may_publish_to(&self, topic: &str) -> bool {
+        match self.only_topic() {
+            Some(only) => only == topic,
+            None => {
+                !topic.is_empty()
+                    && (topic.starts_with(self.topic_prefix()) || self.named_topics().any(|named| named == topic))
+            }
         }
     }
 

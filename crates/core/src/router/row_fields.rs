@@ -41,6 +41,11 @@ impl RowFields {
         own == other || outbox().is_some_and(|outbox| outbox.router.keeps_order(own, other))
     }
 
+    /// Returns whether a row keeps its order with the rows of its key in other topics.
+    pub(crate) fn orders_several_topics(&self, row: &WalRow) -> bool {
+        outbox::of_table(&self.outboxes, &row.head.table).is_some_and(|outbox| outbox.router.orders_several_topics())
+    }
+
     /// Returns whether the rows of two outboxes with these routes may have one topic. The tables of one pattern belong
     /// to different tenants, so their keys are unrelated.
     ///

@@ -19,6 +19,7 @@
 mod messages;
 mod names;
 mod shape;
+mod stored_rows;
 mod unlisted;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ use bytes::Bytes;
 use messages::MessageRouter;
 use names::Names;
 use shape::Shape;
+pub(crate) use stored_rows::StoredLayout;
+pub use stored_rows::StoredTopics;
 use unlisted::Unlisted;
 
 use crate::codes;
@@ -38,7 +41,6 @@ use crate::dlq::{DeadLetter, RowLayout, WalRow};
 use crate::problem::Problem;
 use crate::protocol::pgoutput::{Column, Message, Relation, Type};
 use crate::record::Record;
-use crate::router::event::Event;
 use crate::router::outbox::{self, Outbox, Outboxes};
 use crate::router::row_fields::RowFields;
 use crate::router::{Binding, Input};
@@ -238,15 +240,7 @@ impl Catalog {
             return Ok(record.clone());
         }
         let mut binding = outbox.router.bind(&self.with_base_types(relation, description), description);
-        let event = Event {
-            identity: dead_letter.identity,
-            commit_time: dead_letter.commit_time,
-            cells: &insert.new.cells,
-            frame: &dead_letter.row.insert,
-        };
-        let record = outbox.router.route(&mut binding, &event)?;
-        binding.reject_scheduled(&event, dead_letter.commit_time)?;
-        Ok(record)
+        stored_rows::route(outbox, &mut binding, dead_letter, insert)
     }
 
     pub(crate) fn row_fields(&self) -> RowFields {

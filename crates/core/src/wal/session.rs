@@ -64,6 +64,7 @@ mod decoder;
 mod deferring;
 mod divergence;
 mod outcomes;
+mod pages;
 mod renames;
 mod schema_wait;
 mod shutdown;
@@ -87,6 +88,7 @@ use crate::delivery::dispatcher::Dispatcher;
 use crate::delivery::dlq_tracker::DlqTracker;
 use crate::delivery::ledger::{Item, Ledger, Origin};
 use crate::delivery::throttle::Throttle;
+use crate::delivery::topic_queues::TopicQueues;
 use crate::delivery::transaction::SinkTransaction;
 pub use crate::delivery::transaction::TransactionLimits;
 use crate::diagnostics::failure::Failure;
@@ -121,6 +123,8 @@ pub struct Session {
     is_reply_pending: bool,
     /// Set while replays wait for a schema.
     replay_wait: Option<Wait>,
+    /// How to read the rows of topic queues, by their `Relation` message.
+    layouts: pages::Layouts,
 }
 
 /// The lifecycle of a session.
@@ -148,6 +152,11 @@ impl Session {
         dlq.table_names = std::mem::take(&mut start.dlq_table_names);
         let defers = start.deferral.is_configured;
         dlq.deferral = std::mem::take(&mut start.deferral);
+        let queues = std::mem::take(&mut dlq.deferral.queues);
+        dlq.topics = TopicQueues::new(queues, settings.topic_limits.clone(), settings.isolates_keys);
+        if settings.paused.everything {
+            dlq.topics.stop();
+        }
         let capacity = Window { records: settings.max_records, bytes: settings.max_bytes };
         let mut dispatcher = Dispatcher::new(ledger, dlq, backoff(0), capacity);
         if settings.transactions.is_some() {
@@ -160,6 +169,7 @@ impl Session {
         dispatcher.throttle = Throttle::new(settings.rate_limit);
         dispatcher.retry_limits = settings.retry_limits;
         dispatcher.set_isolates_keys(settings.isolates_keys);
+        dispatcher.addresses_by_key = settings.addresses_by_key;
         dispatcher.pause_topics(&settings.paused.topics);
         let mut decoder = Decoder::new(outboxes, settings.dlq_policy.on_bad_row, &start);
         decoder.catalog.unlisted.tables = std::mem::take(&mut start.unlisted_tables);
@@ -178,6 +188,7 @@ impl Session {
             polled_at: now,
             is_reply_pending: false,
             replay_wait: None,
+            layouts: pages::Layouts::new(),
             settings,
         }
     }
@@ -238,9 +249,10 @@ impl Session {
     #[inline]
     fn admit(&mut self, item: Item) {
         let standalone_end = self.decoder.standalone_end.take();
-        if !self.dispatcher.dlq.deferral.in_wal_order.is_empty()
+        let dlq = &mut self.dispatcher.dlq;
+        if (!dlq.deferral.in_wal_order.is_empty() || dlq.topics.may_have_settled_rows())
             && let Origin::Log(row) = &item.origin
-            && self.dispatcher.dlq.is_settled(item.identity, row)
+            && (dlq.is_settled(item.identity, row) || dlq.is_settled_by_topic(&item))
         {
             return self.decoder.count_as_skipped();
         }
@@ -302,7 +314,7 @@ impl Session {
             let pending = self.dispatcher.route_replays(relation, |entry| decoder.reroute(entry, description));
             self.replay_wait =
                 pending.map(|problem| Wait::for_replays(&problem, self.replay_wait.as_ref(), self.polled_at));
-            return;
+            return self.describe_page(relation, description);
         }
         self.decoder.described(relation, description);
         self.apply_deferred();

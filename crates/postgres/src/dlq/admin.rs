@@ -20,7 +20,7 @@ use walpost_core::position::Identity;
 use walpost_core::protocol::lsn::Lsn;
 
 use super::row::{COLUMNS, field, outbox};
-use super::statements::IS_DEFERRED;
+use super::statements::{IS_DEFERRED, IS_ORDINARY};
 use super::text::{self, Charset};
 use super::{Error, row};
 use crate::admin::inspect;
@@ -51,7 +51,7 @@ octet_length(entry.relation_message)::bigint + octet_length(entry.insert_message
 
 const LIST: &str = "
 SELECT {listed} FROM walpost.dead_letter AS entry
-WHERE {fits} AND entry.id > $15::bigint
+WHERE {fits} AND entry.id > $15::bigint AND ($16::text IS NULL OR entry.event_id = $16) {by_key}
 ORDER BY entry.id LIMIT $14::bigint";
 
 // Every filter query takes the limit as $14. The count must mention that parameter, but ignores it.
@@ -87,11 +87,14 @@ SELECT * FROM counted WHERE entries > 0 ORDER BY first";
 
 // Unmarking a parked entry that was never marked also sets `marked_at`, which disables its automatic replay.
 //
+// A row of a topic's queue is sent in its turn anyway, so a plain replay does not mark it.
+//
 // `NOT IN` does not match the partial indexes, so the primary key finds the rows whatever the statistics say.
 const MARK: &str = "{selected}, done AS (
     UPDATE walpost.dead_letter AS entry
     SET state = $16::text, marked_by = session_user::text || $17::text, marked_at = now(), accepts_changed = $18::bool
     WHERE entry.id = ANY (ARRAY(SELECT id FROM entries WHERE is_selected)) AND entry.state NOT IN ('sent', 'dropped')
+    AND NOT (entry.attempts = 0 AND entry.state = 'waiting' AND $16::text = 'replay' AND NOT $18::bool)
     AND ((entry.state, entry.accepts_changed) IS DISTINCT FROM ($16::text, $18::bool)
          OR $16::text = 'waiting' AND entry.cause = 'parked' AND entry.marked_at IS NULL) RETURNING 1
 )
@@ -128,8 +131,14 @@ impl DlqAdmin {
     pub async fn list(&self, filter: &Filter, after: i64) -> Result<Vec<Listed>, Error> {
         let parameters = Parameters::new(filter, &self.relay, self.charset);
         let mut all = parameters.of_filter().to_vec();
-        all.push(&after);
-        self.session.query(&sql(LIST), &all).await?.iter().map(listed).collect()
+        let event_id = filter.event_id.as_ref().map(|id| text::write(id.as_bytes(), self.charset));
+        all.extend([&after as &(dyn ToSql + Sync), &event_id]);
+        // The subquery keeps the planner from walking through the topic queues in the order of their IDs.
+        let by_key = format!(
+            "AND entry.id = ANY (ARRAY(SELECT id FROM walpost.dead_letter WHERE relay = $1 AND {IS_ORDINARY} AND id > $15))"
+        );
+        let query = sql(LIST).replace("{by_key}", if filter.is_by_key { &by_key } else { "" });
+        self.session.query(&query, &all).await?.iter().map(listed).collect()
     }
 
     /// Counts the entries that match the filter, ignoring its limit.

@@ -4,6 +4,8 @@
 //! one of the row's columns. In that case only the column index is stored, so a 200 MB row is stored once. A payload
 //! that a converter produced is stored separately.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use tokio_postgres::Row as SqlRow;
@@ -36,13 +38,14 @@ const BATCH_ENTRIES: usize = 500;
 pub(super) const COLUMNS: &str = "
 entry.id, entry.timeline, entry.commit_lsn, entry.ordinal, entry.commit_time,
 entry.outbox_schema, entry.outbox_table, entry.event_id, entry.route, entry.key, entry.queue, entry.cause, entry.reason,
-entry.topic, entry.partition, entry.record_key, entry.headers::text AS headers, entry.timestamp_ms,
+entry.attempts, entry.topic, entry.partition, entry.record_key, entry.headers::text AS headers, entry.timestamp_ms,
 entry.payload, entry.payload_column, entry.relation_message, entry.insert_message, entry.row_sha256";
 
 /// The parameters of one INSERT, with one array per column.
 #[derive(Default)]
 pub(super) struct Batch<'a> {
-    identities: Vec<Identity>,
+    identities: BTreeSet<Identity>,
+    is_queued: bool,
     bytes: usize,
     timelines: Vec<i64>,
     commit_lsns: Vec<PgLsn>,
@@ -92,13 +95,15 @@ impl<'a> Batch<'a> {
     /// Whether the entry fits in this batch. A duplicate does not, because one statement cannot change a row twice.
     fn has_room_for(&self, encoded: &EncodedEntry<'_>) -> bool {
         let fits = self.bytes.saturating_add(encoded.bytes) <= BATCH_BYTES && self.identities.len() < BATCH_ENTRIES;
-        self.identities.is_empty() || (fits && !self.identities.contains(&encoded.entry.identity))
+        let is_alike = self.is_queued == encoded.entry.cause.is_queued();
+        self.identities.is_empty() || (fits && is_alike && !self.identities.contains(&encoded.entry.identity))
     }
 
     fn push(&mut self, encoded: EncodedEntry<'a>) {
         let EncodedEntry { entry, bytes, ordinal, event_id, route, key, queue, cause, reason, record } = encoded;
         let EncodedRecord { topic, partition, record_key, headers, timestamp, payload, payload_column } = record;
-        self.identities.push(entry.identity);
+        self.identities.insert(entry.identity);
+        self.is_queued = entry.cause.is_queued();
         self.bytes = self.bytes.saturating_add(bytes);
         self.timelines.push(i64::from(entry.identity.timeline.0));
         self.commit_lsns.push(entry.identity.commit_lsn.get().into());
@@ -122,6 +127,11 @@ impl<'a> Batch<'a> {
         self.relations.push(&entry.row.relation);
         self.inserts.push(&entry.row.insert);
         self.hashes.push(entry.row.reference.as_ref().map(|reference| &reference.sha256[..]));
+    }
+
+    /// Returns whether its entries are appended to topic queues.
+    pub(super) fn is_queued(&self) -> bool {
+        self.is_queued
     }
 
     /// Returns the parameters of `insert_entries` from `$3` on.
@@ -371,7 +381,10 @@ impl Columns<'_> {
         let reason = self.string("reason")?.unwrap_or_default();
         let word: &str = field(self.row, "cause")?;
         let kind = CauseKind::from_word(word).ok_or_else(|| self.invalid("cause"))?;
-        Ok(Cause::from_stored(kind, &reason))
+        Ok(match Cause::from_stored(kind, &reason) {
+            Cause::Deferred(deferred) if field::<i32>(self.row, "attempts")? == 0 => Cause::Queued(deferred),
+            cause => cause,
+        })
     }
 
     fn record(&self, identity: Identity, outbox_row: &Row) -> Result<Option<Record>, Error> {

@@ -2,6 +2,8 @@
 //!
 //! A *queue* holds the entries of one outbox, route and key. Its *head* is its first open entry.
 //!
+//! The rows of [topic queues](super::store::topics) belong to none of these queues, so the statements leave them out.
+//!
 //! Dead letters come in bursts, so the planner's statistics often say that no row is open when thousands are. The
 //! statements leave the planner no quadratic plan:
 //!
@@ -14,7 +16,11 @@
 use super::row::COLUMNS;
 
 pub(super) const IS_OPEN: &str = "state IN ('waiting', 'replay', 'drop')";
-const IS_MARKED: &str = "state IN ('replay', 'drop')";
+/// The entry is open, and is not in its topic's queue.
+pub(super) const IS_ORDINARY: &str = "state IN ('waiting', 'replay', 'drop') AND attempts > 0";
+/// The entry is in its topic's queue.
+pub(super) const IS_IN_TOPIC_QUEUE: &str = "state IN ('waiting', 'replay', 'drop') AND attempts = 0";
+const IS_MARKED: &str = "(state IN ('replay', 'drop') AND attempts > 0)";
 pub(super) const IS_DEFERRED: &str = "(cause = 'route' AND starts_with(reason, '[row_deferred] '))";
 /// The entry is neither parked nor deferred.
 pub(super) const HAS_FAILED: &str =
@@ -24,6 +30,19 @@ pub(super) const HAS_FAILED: &str =
 pub(super) const SYSTEM_IDENTIFIER: &str = "
 (SELECT system_identifier::numeric + CASE WHEN system_identifier < 0 THEN 18446744073709551616 ELSE 0 END
  FROM pg_control_system())";
+
+/// The entries of a [`Batch`](super::row::Batch), whose arrays are the parameters from `$3` on.
+pub(super) const BATCH: &str = "
+unnest($3::bigint[], $4::pg_lsn[], $5::bigint[], $6::timestamptz[],
+       $7::text[], $8::text[], $9::text[], $10::text[], $11::text[], $12::bytea[],
+       $13::text[], $14::text[],
+       $15::text[], $16::integer[], $17::bytea[], $18::text[], $19::bigint[], $20::bytea[], $21::integer[],
+       $22::bytea[], $23::bytea[], $24::bytea[])
+WITH ORDINALITY AS entry (timeline, commit_lsn, ordinal, commit_time,
+                          outbox_schema, outbox_table, event_id, route, key, queue_text,
+                          cause, reason,
+                          topic, partition, record_key, headers, timestamp_ms, payload, payload_column,
+                          relation_message, insert_message, row_sha256, batch_index)";
 
 /// The most queues among which one poll chooses, so that its cost does not grow with the DLQ.
 const MAX_MARKED_HEADS: u32 = 1000;
@@ -41,8 +60,8 @@ impl Blocking {
     /// Returns the condition that an entry takes part in the order of its queue.
     pub(super) fn is_queued(self) -> String {
         match self {
-            Self::All => IS_OPEN.to_owned(),
-            Self::ExceptFailed => format!("{IS_OPEN} AND NOT (state = 'waiting' AND {HAS_FAILED})"),
+            Self::All => IS_ORDINARY.to_owned(),
+            Self::ExceptFailed => format!("{IS_ORDINARY} AND NOT (state = 'waiting' AND {HAS_FAILED})"),
             Self::None => IS_MARKED.to_owned(),
         }
     }
@@ -55,7 +74,7 @@ impl Blocking {
     /// Returns the subquery for the head of the queue that this expression names.
     pub(super) fn head_of(self, queue: &str) -> String {
         format!(
-            "(SELECT id, state, cause, reason FROM walpost.dead_letter
+            "(SELECT id, state, cause, reason, attempts FROM walpost.dead_letter
               WHERE relay = $1 AND {} AND queue BETWEEN {queue} AND {queue} ORDER BY queue, id LIMIT 1)",
             self.is_queued()
         )
@@ -79,16 +98,7 @@ WITH batch AS (
     SELECT entry.*,
            sha256(queue_text) AS queue,
            {SYSTEM_IDENTIFIER} AS system_identifier
-    FROM unnest($3::bigint[], $4::pg_lsn[], $5::bigint[], $6::timestamptz[],
-                $7::text[], $8::text[], $9::text[], $10::text[], $11::text[], $12::bytea[],
-                $13::text[], $14::text[],
-                $15::text[], $16::integer[], $17::bytea[], $18::text[], $19::bigint[], $20::bytea[], $21::integer[],
-                $22::bytea[], $23::bytea[], $24::bytea[])
-    WITH ORDINALITY AS entry (timeline, commit_lsn, ordinal, commit_time,
-                              outbox_schema, outbox_table, event_id, route, key, queue_text,
-                              cause, reason,
-                              topic, partition, record_key, headers, timestamp_ms, payload, payload_column,
-                              relation_message, insert_message, row_sha256, batch_index)
+    FROM {BATCH}
 ), queues AS (
     SELECT parked.queue, coalesce(last_entry.state = 'replay', true) AS is_unblocked
     FROM (SELECT DISTINCT queue FROM batch WHERE cause = 'parked') AS parked
@@ -132,7 +142,7 @@ SELECT $1, system_identifier, timeline, commit_lsn, ordinal, commit_time,
 FROM with_marks ORDER BY batch_index
 ON CONFLICT (relay, system_identifier, timeline, commit_lsn, ordinal) DO UPDATE
 SET attempts = stored.attempts + 1, last_at = now()
-WHERE stored.state IN ('waiting', 'replay', 'drop')
+WHERE stored.state IN ('waiting', 'replay', 'drop') AND stored.attempts > 0
 RETURNING id, timeline, commit_lsn, ordinal, reason, attempts = 1 AS is_new,
           id < (SELECT coalesce(max(id), 0) FROM walpost.dead_letter) AS is_before_others"
     )
@@ -186,7 +196,7 @@ SELECT queue, outbox_schema, outbox_table, route, key,
        greatest(0, (array_agg(ordinal ORDER BY commit_lsn, ordinal))[1]) AS ordinal,
        bool_and(timeline = 0) AS is_filled
 FROM walpost.dead_letter
-WHERE relay = $1 AND {IS_OPEN} AND {parks} AND (queue IS NOT NULL OR key IS NOT NULL)
+WHERE relay = $1 AND {IS_ORDINARY} AND {parks} AND (queue IS NOT NULL OR key IS NOT NULL)
 GROUP BY queue, outbox_schema, outbox_table, route, key
 ORDER BY min(id)"
     )
@@ -207,7 +217,7 @@ pub(super) fn totals() -> String {
                     AS large_id,
                 coalesce(sum(octet_length(insert_message)) FILTER (WHERE NOT {HAS_FAILED}), 0)::bigint AS parked_bytes
          FROM walpost.dead_letter
-         WHERE relay = $1 AND {IS_OPEN}"
+         WHERE relay = $1 AND {IS_ORDINARY}"
     )
 }
 
@@ -218,7 +228,7 @@ pub(super) fn totals() -> String {
 /// one, and a queue without marks costs nothing. It stops after [`MAX_MARKED_HEADS`] queues that have work. From each
 /// queue whose head is marked, it takes the entries up to the first unmarked one. The queues and the deferred entries
 /// share the limit equally, because the next poll waits for the slowest queue. A drop need not wait for a deferred
-/// head.
+/// head, or for its turn in a topic's queue.
 pub(super) fn marked(blocking: Blocking) -> String {
     let is_queued = blocking.is_queued();
     let head = blocking.head_of("marked_queues.queue");
@@ -239,7 +249,8 @@ pub(super) fn marked(blocking: Blocking) -> String {
              SELECT queue, head.* FROM marked_queues CROSS JOIN LATERAL {head} AS head
              WHERE {IS_MARKED} OR ({IS_DEFERRED} AND (
                  SELECT true FROM walpost.dead_letter
-                 WHERE relay = $1 AND state = 'drop' AND queue BETWEEN marked_queues.queue AND marked_queues.queue
+                 WHERE relay = $1 AND state = 'drop' AND attempts > 0
+                   AND queue BETWEEN marked_queues.queue AND marked_queues.queue
                  ORDER BY queue, id LIMIT 1))
              LIMIT {MAX_MARKED_HEADS}
          ), marked_heads AS (
@@ -267,10 +278,14 @@ pub(super) fn marked(blocking: Blocking) -> String {
              SELECT drops.id
              FROM heads CROSS JOIN LATERAL (
                  SELECT id FROM walpost.dead_letter
-                 WHERE relay = $1 AND state = 'drop' AND queue BETWEEN heads.queue AND heads.queue
+                 WHERE relay = $1 AND state = 'drop' AND attempts > 0
+                   AND queue BETWEEN heads.queue AND heads.queue
                  ORDER BY queue, id LIMIT $2::bigint
              ) AS drops
              WHERE state = 'waiting' AND {IS_DEFERRED}
+             UNION ALL
+             (SELECT id FROM walpost.dead_letter WHERE relay = $1 AND state = 'drop' AND attempts = 0
+              ORDER BY queue, id LIMIT $2::bigint)
              UNION ALL
              SELECT unnest($4::bigint[])
              ORDER BY id LIMIT $2::bigint

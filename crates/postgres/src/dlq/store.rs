@@ -6,7 +6,9 @@
 mod adoption;
 mod clearing;
 mod probing;
+mod rerouting;
 mod restart;
+pub(super) mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -18,6 +20,7 @@ use walpost_core::dlq::TableNames;
 use walpost_core::dlq::admin::{CauseKind, FOLLOWS};
 use walpost_core::dlq::deferral::Deferral;
 use walpost_core::dlq::probes::Probes;
+use walpost_core::dlq::topic_queue::{Page, QueueStep};
 use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request};
 use walpost_core::port::DeadLetters;
 use walpost_core::problem::finding::Finding;
@@ -86,6 +89,8 @@ pub struct DlqTable {
     /// Whether the policy lets rows overtake a failed one.
     is_overtaking: bool,
     probes: Probes,
+    /// The hash of the routing, if the store can count topic queues.
+    routing: Option<Vec<u8>>,
     /// The time of the first inventory, from which the probes' clock runs.
     opened_at: Option<Instant>,
 }
@@ -123,6 +128,7 @@ impl DlqTable {
             deferral: Deferral::default(),
             is_overtaking: false,
             probes: Probes::default(),
+            routing: None,
             opened_at: None,
         }
     }
@@ -304,11 +310,14 @@ impl DeadLetters for DlqTable {
         self.forget_sent(entries).await?;
         let batches = Batch::split(entries, self.charset().await?)?;
         let insert = statements::insert_entries(self.blocking());
+        let append = topics::append();
+        let routing = self.routing.clone();
         let mut statements: Vec<Statement<'_>> = Vec::new();
         for batch in &batches {
-            let mut parameters: Vec<&(dyn ToSql + Sync)> = vec![&relay, &FOLLOWS];
+            let (statement, mut parameters): Statement<'_> =
+                if batch.is_queued() { (&append, vec![&relay, &routing]) } else { (&insert, vec![&relay, &FOLLOWS]) };
             parameters.extend(batch.parameters());
-            statements.push((&insert, parameters));
+            statements.push((statement, parameters));
         }
         let mut new = BTreeSet::new();
         let mut is_sequence_behind = false;
@@ -349,7 +358,9 @@ impl DeadLetters for DlqTable {
             if let Ok(index) = marked.binary_search_by_key(&id, |marked| marked.id) {
                 self.note_leaving(row, &marked[index].letter.cause)?;
             }
-            self.probes.marked(id, &cause_for_probes(row)?);
+            if field::<i32>(row, "attempts")? > 0 {
+                self.probes.marked(id, &cause_for_probes(row)?);
+            }
         }
         Ok(marked)
     }
@@ -386,10 +397,17 @@ impl DeadLetters for DlqTable {
         let release = statements::release_after_concluded(self.blocking());
         let may_defer = self.deferral.is_active;
         let failed_queues = Vec::from_iter(self.failed_queues.iter().cloned());
-        let mut transaction: Vec<Statement<'_>> = vec![(
+        let dropped = outcomes.iter().filter(|(_, outcome)| *outcome == Conclusion::Dropped);
+        let dropped_ids: Vec<i64> = dropped.map(|(id, _)| id.0).collect();
+        let uncount = topics::uncount();
+        let mut transaction: Vec<Statement<'_>> = Vec::new();
+        if self.routing.is_some() && !dropped_ids.is_empty() {
+            transaction.push((&uncount, vec![&relay, &dropped_ids]));
+        }
+        transaction.push((
             &conclude,
             vec![&relay, &ids, &states, &reasons, &clears_any_mark, &marked_at, &may_defer, &failed_queues],
-        )];
+        ));
         // This must be a separate statement, so that it sees the new states.
         if !ended_ids.is_empty() {
             transaction.push((&release, vec![&relay, &FOLLOWS, &RELEASE_BATCH, &ended_ids]));
@@ -406,6 +424,14 @@ impl DeadLetters for DlqTable {
         }
         self.purge().await;
         Ok(())
+    }
+
+    async fn separate(&mut self, rows: &[(DeadLetterId, DeadLetter)]) -> Result<Vec<bool>, Error> {
+        self.separate_from_topics(rows).await
+    }
+
+    async fn step(&mut self, step: &QueueStep) -> Result<Page, Error> {
+        self.step_topic(step).await
     }
 
     async fn tidy(&mut self) {

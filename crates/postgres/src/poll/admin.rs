@@ -389,7 +389,20 @@ impl PolledTable {
     /// Returns the condition of a filter, without its limit.
     fn matches(&self, filter: &Filter) -> String {
         let Sql { may_block, is_parked, columns: Columns { id, last_error, .. }, .. } = &self.sql;
-        let Filter { ids, outbox, topic: _, key, reason, causes, states, since, until, limit: _ } = filter;
+        let Filter {
+            ids,
+            outbox,
+            topic: _,
+            key,
+            reason,
+            causes,
+            states,
+            since,
+            until,
+            limit: _,
+            is_by_key: _,
+            event_id: _,
+        } = filter;
         let mut conditions = vec![format!("({may_block})")];
         let is_open = states.is_empty() || states.contains(&State::Waiting);
         let is_possible = is_open && outbox.as_ref().is_none_or(|name| *name == self.outbox.table);

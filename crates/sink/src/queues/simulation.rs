@@ -14,6 +14,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// In place of a key, this stands for a record without one.
 const NO_KEY: u64 = u64::MAX;
 
+/// With several topics, each has this many keys.
+const KEYS_PER_TOPIC: u64 = 100_000;
+
+mod topics;
+
 struct World {
     queues: Queues,
     now: Moment,
@@ -29,6 +34,10 @@ struct World {
     runs: BTreeMap<u64, Vec<u64>>,
     stored: BTreeSet<u64>,
     rejected: Vec<u64>,
+    /// The records that the queues have given back. The caller keeps them, and the later ones of their topics.
+    given_back: BTreeSet<u64>,
+    /// Whether the caller publishes those again at once.
+    republishes: bool,
     attempts: u64,
 }
 
@@ -55,6 +64,8 @@ impl World {
             runs: BTreeMap::new(),
             stored: BTreeSet::new(),
             rejected: Vec::new(),
+            given_back: BTreeSet::new(),
+            republishes: true,
             attempts: 0,
         }
     }
@@ -75,8 +86,12 @@ impl World {
         self.now = self.now.after(TICK);
         for Delivery { ticket: Ticket(number), outcome } in std::mem::take(&mut self.queues.reports) {
             assert!(self.unreported.remove(&number), "{number} was reported twice");
+            if outcome.as_ref().is_err_and(|failure| failure.is_untried) {
+                self.given_back.insert(number);
+            }
             let class = outcome.err().map(|failure| failure.class);
-            assert_eq!(class.is_none(), self.stored.contains(&number), "{number} has the wrong outcome");
+            let may_be_late = class.is_some() && !self.given_back.is_empty();
+            assert!(class.is_none() == self.stored.contains(&number) || may_be_late, "{number} has the wrong outcome");
             let has_successor = self.unreported.range(number..).any(|later| self.key(*later) == self.key(number));
             let may_leave_one = self.key(number) == NO_KEY || matches!(class, None | Some(Class::Withdrawn));
             assert!(!has_successor || may_leave_one, "{number} left a successor");
@@ -85,21 +100,31 @@ impl World {
                 self.unsettled.remove(&number);
             }
         }
+        let waiting = BTreeSet::from_iter(self.given_back.iter().map(|number| self.key(*number) / KEYS_PER_TOPIC));
         for number in &self.unsettled - &self.unreported {
+            let topic = self.key(number) / KEYS_PER_TOPIC;
+            if !self.republishes && waiting.contains(&topic) {
+                continue;
+            }
             let mut record = record(number, &self.key(number).to_string());
+            if self.queues.has_several_topics && !self.queues.orders_across_topics {
+                record.topic = format!("topic{topic}").into();
+            }
             if self.queues.orders_across_topics && number % 3 == 0 {
                 record.topic = "other".into();
             }
             if self.key(number) == NO_KEY {
                 record.key = None;
             }
-            self.queues.push(Ticket(number), record.into());
+            self.queues.push(Ticket(number), record.into(), self.now);
             self.unreported.insert(number);
         }
         while let Some(Run { ticket: Ticket(number), first, later }) = self.queues.start(self.now, |_| self.max_run) {
             assert!(later.iter().all(|record| record.key == first.key && record.topic == first.topic));
             let run: Vec<u64> = [first].iter().chain(&later).map(|record| record.identity.ordinal).collect();
-            let of_key = self.unsettled.iter().filter(|other| self.key(**other) == self.key(number));
+            // A record that was given back may have been delivered before its report.
+            let is_unsent = |other: &&u64| !self.stored.contains(other) || self.given_back.is_empty();
+            let of_key = self.unsettled.iter().filter(|other| self.key(**other) == self.key(number)).filter(is_unsent);
             let is_in_order = self.key(number) == NO_KEY || of_key.take(run.len()).eq(&run);
             assert!(is_in_order && run.len() <= self.max_run, "a record overtook an earlier one of its key");
             self.runs.insert(number, run);
@@ -108,6 +133,7 @@ impl World {
             self.attempts += 1;
         }
         assert!(self.queues.next_start(self.now).is_none_or(|at| at > self.now), "the sink would spin");
+        assert!(self.queues.shed(self.now).is_none_or(|at| at > self.now), "the sink would spin");
     }
 
     fn answer(&mut self, number: u64, error: Option<ErrorKind>) {
@@ -159,6 +185,10 @@ fn every_record_is_reported_once_and_in_the_order_of_its_key() {
         let mut world = World { max_run, ..World::adaptive(concurrency) };
         world.queues.orders_across_topics = keys % 2 == 0;
         world.queues.batches_keyless_records = keys % 3 != 0;
+        world.queues.has_several_topics = keys % 4 != 0;
+        world.queues.pauses_by_topic = keys % 5 != 0;
+        let room = Window { records: 10, bytes: usize::MAX };
+        world.queues.shedding = (keys % 2 == 1).then_some(Shedding { room, patience: TICK, harmless_records: 1 });
         for (action, choice, error) in steps {
             let is_reset = action == 0;
             if is_reset {
@@ -167,7 +197,8 @@ fn every_record_is_reported_once_and_in_the_order_of_its_key() {
             if action > 14 && choice > 45 {
                 world.write([NO_KEY; 3]);
             } else if action > 14 {
-                world.write([u64::from(choice % keys)]);
+                let key = u64::from(choice % keys);
+                world.write([key + key % 3 * KEYS_PER_TOPIC]);
             } else if !world.open.is_empty() {
                 let number = world.open.swap_remove(usize::from(choice) % world.open.len());
                 world.answer(number, errors.get(error).copied());
@@ -177,10 +208,13 @@ fn every_record_is_reported_once_and_in_the_order_of_its_key() {
                 world.open.clear();
                 assert_eq!(world.queues.reports.len(), world.unreported.len(), "the reset left a record behind");
             }
+            if choice == 0 {
+                world.now = world.now.after(TIMEOUT);
+            }
             world.turn();
         }
         world.run(400, |_| None);
-        prop_assert!(world.unsettled.is_empty() && world.queues.successors.is_empty());
+        prop_assert!(world.unsettled.is_empty() && world.queues.successors.is_empty() && world.queues.held == 0);
         Ok(())
     });
     outcome.unwrap();

@@ -16,7 +16,7 @@ use walpost_core::util::backoff::Backoff;
 use walpost_kafka::Producer;
 #[cfg(feature = "kafka")]
 pub(crate) use walpost_kafka::Transactional;
-use walpost_sink::{KeyOrdered, Retries};
+use walpost_sink::{KeyOrdered, Retries, Shedding};
 
 use super::{Null, Stdout};
 use crate::backends::discards;
@@ -95,6 +95,9 @@ impl SelectedSink {
     /// Opens the sink of a session that has the relay's DLQ, and may therefore defer rows.
     pub(crate) fn open_beside_dlq(settings: &Settings) -> Result<Self, Failure> {
         let mut sink = Self::open_without_transactions(settings)?;
+        if let (Self::Destination(destination), Some(shedding)) = (&mut sink, shedding(settings)) {
+            destination.shed_stuck_topics(shedding);
+        }
         match &mut sink {
             _ if !settings.dead_letter().defers => {}
             #[cfg(feature = "kafka")]
@@ -134,8 +137,10 @@ impl SelectedSink {
                     discards::recorder(settings),
                 );
                 // A record does not name its outbox, so one outbox decides for all.
-                let mut outboxes = settings.all_outboxes().iter();
-                sink.order_across_topics(outboxes.any(|outbox| outbox.router.mapping().orders_across_topics));
+                sink.order_across_topics(settings.orders_across_topics());
+                if settings.has_several_topics() {
+                    sink.share_between_topics();
+                }
                 Ok(Self::Destination(Box::new(sink)))
             }
         }
@@ -263,6 +268,16 @@ fn no_transactions() -> Failure {
     let reason = Problem::new(codes::CONFIG_CONFLICT, "this sink cannot store a checkpoint")
         .hint("choose another checkpoint.store");
     Failure::new(Class::Configuration, reason)
+}
+
+/// Returns when the rows of a stuck topic should wait in the database, if they can.
+fn shedding(settings: &Settings) -> Option<Shedding> {
+    let room = Window { records: settings.limits().in_flight_records(), bytes: settings.limits().in_flight_bytes() };
+    if settings.is_polling() {
+        // A bucket is read only while it has few unfinished batches, and it gets another each second.
+        return Some(Shedding { room, patience: Duration::from_secs(3), harmless_records: 16 });
+    }
+    settings.has_topic_queues().then_some(Shedding { room, patience: Duration::from_secs(30), harmless_records: 1 })
 }
 
 fn dlq_not_supported() -> Failure {

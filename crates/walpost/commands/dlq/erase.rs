@@ -113,7 +113,11 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     let was_open: BTreeSet<i64> =
         entries.iter().filter(|entry| entry.stored.ended_at.is_none()).map(|entry| entry.id).collect();
     let is_late = |entry: &&Listed| entry.state == State::Sent && was_open.contains(&entry.id);
-    let sent: BTreeSet<i64> = later.iter().filter(is_late).map(|entry| entry.id).collect();
+    let mut sent: BTreeSet<i64> = later.iter().filter(is_late).map(|entry| entry.id).collect();
+    // The relay deletes a row of a topic's queue once it has sent it.
+    let remaining: BTreeSet<i64> = later.iter().map(|entry| entry.id).collect();
+    let queued = entries.iter().filter(|entry| entry.is_in_topic_queue()).map(|entry| entry.id);
+    sent.extend(queued.filter(|id| !remaining.contains(id)));
     history.end(erased, open == 0 && sent.is_empty() && !admin.is_incomplete()).await;
     report!("erased {}", counted(erased, "dead letter"));
     if !sent.is_empty() {

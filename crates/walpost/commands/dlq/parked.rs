@@ -35,7 +35,7 @@ impl Explainer {
 
 async fn read(admin: &AnyDlqAdmin) -> Result<Heads, Error> {
     let causes = CauseKind::ALL.iter().copied().filter(|cause| *cause != CauseKind::Parked).collect();
-    let not_parked = Filter { causes, states: State::OPEN.to_vec(), ..Filter::default() };
+    let not_parked = Filter { causes, states: State::OPEN.to_vec(), is_by_key: true, ..Filter::default() };
     // The rows behind a marked one follow it.
     let marked =
         Filter { causes: vec![CauseKind::Parked], states: vec![State::Replay, State::Drop], ..Filter::default() };
@@ -46,10 +46,10 @@ async fn read(admin: &AnyDlqAdmin) -> Result<Heads, Error> {
     Ok(heads)
 }
 
-/// Gives each parked entry the route of its row, in place of that of the dead letter that it follows. The entries then
-/// no longer show their queue.
+/// Gives each parked or queued entry the route of its row, in place of that of the dead letter that it follows. The
+/// entries then no longer show their queue.
 pub(super) async fn read_own_routes(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &mut [Listed]) {
-    for entry in entries.iter_mut().filter(|entry| entry.cause == CauseKind::Parked) {
+    for entry in entries.iter_mut().filter(|entry| entry.cause == CauseKind::Parked || entry.is_in_topic_queue()) {
         let Some(outbox) = outbox::of_table(settings.all_outboxes(), &entry.outbox) else { continue };
         let route = entry.route.as_deref().map(str::as_bytes);
         // If each route has a topic of its own, the topic shows that the stored route is the row's.

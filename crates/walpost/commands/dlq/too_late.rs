@@ -73,7 +73,7 @@ impl<'a> RelayWatch<'a> {
                 && (reason == Reason::Failed
                     || (reason == Reason::BehindFailedRow && entry.stored.marked_at.is_some()));
             let mut is_blocked = needs_operator;
-            if is_parking && entry.key.is_some() {
+            if is_parking && entry.key.is_some() && !entry.is_in_topic_queue() {
                 let new = if reason == Reason::Deferred { Queue::Deferred } else { Queue::Moving };
                 let queue = queues.entry((entry.outbox, entry.route, entry.key)).or_insert(new);
                 if needs_operator && *queue == Queue::Moving {
@@ -105,6 +105,8 @@ pub(super) struct PendingDrop<'a> {
     relay: RelayWatch<'a>,
     filter: Filter,
     selected: Ids,
+    /// Those that were in a topic's queue.
+    queued: Ids,
     /// The entries that the relay may have been sending then.
     reached: Ids,
 }
@@ -118,21 +120,28 @@ impl<'a> PendingDrop<'a> {
         } else if filter.limit.is_none() && filter.key.is_some() {
             filter.states.push(State::Drop);
         }
-        let selected = select(admin, &filter).await?.into_keys().collect();
+        let entries = select(admin, &filter).await?;
+        let queued = entries.iter().filter(|(_, entry)| entry.is_queued).map(|(id, _)| *id).collect();
+        let selected = entries.into_keys().collect();
         let relay = RelayWatch::open(settings).await;
         let reached = relay.within_reach(admin, &filter).await?;
-        Ok(Self { relay, filter, selected, reached })
+        Ok(Self { relay, filter, selected, queued, reached })
     }
 
     /// Waits until no attempt can start any more. Fails if an entry was sent, or may still be.
     pub(super) async fn confirm(&self, admin: &mut AnyDlqAdmin) -> Result<(), CommandError> {
         let unanswered = self.wait_for_relay(admin).await?;
-        let mut sent_filter = whole_queues(&self.filter, &[State::Sent]);
+        let mut sent_filter = whole_queues(&self.filter, &[]);
         if self.selected.len() <= SEARCHED_IDS {
             sent_filter.ids = self.selected.iter().copied().chain([UNUSED_ID]).collect();
         }
-        let mut sent = Ids::new();
-        admin.visit(&sent_filter, |entry| sent.extend(self.selected.get(&entry.id))).await?;
+        // The relay deletes a row of a topic's queue once it has sent it.
+        let mut sent = self.queued.clone();
+        let examine = |entry: Listed| match entry.state {
+            State::Sent => sent.extend(self.selected.get(&entry.id)),
+            _ => drop(sent.remove(&entry.id)),
+        };
+        admin.visit(&sent_filter, examine).await?;
         if !sent.is_empty() {
             return Err(already_sent(&sent));
         }
@@ -189,7 +198,7 @@ impl<'a> PendingUnmark<'a> {
         let relay = RelayWatch::open(settings).await;
         let selected = select(admin, filter).await?;
         let mut reached = relay.within_reach(admin, filter).await?;
-        reached.retain(|id| selected.get(id).is_some_and(|state| *state != State::Waiting));
+        reached.retain(|id| selected.get(id).is_some_and(|entry| entry.state != State::Waiting));
         let was_running = relay.may_be_running().await;
         if was_running && !reached.is_empty() {
             // An empty list would match every dead letter.
@@ -231,13 +240,18 @@ pub(super) fn already_sent(ids: &Ids) -> CommandError {
     CommandError::new(Exit::Findings, failure)
 }
 
+struct Selected {
+    state: State,
+    is_queued: bool,
+}
+
 /// Returns the state of each entry that a filter selects.
-async fn select(admin: &AnyDlqAdmin, filter: &Filter) -> Result<BTreeMap<i64, State>, Error> {
+async fn select(admin: &AnyDlqAdmin, filter: &Filter) -> Result<BTreeMap<i64, Selected>, Error> {
     let limit = filter.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let mut states = BTreeMap::new();
     let keep = |entry: Listed| {
         if states.len() < limit {
-            states.insert(entry.id, entry.state);
+            states.insert(entry.id, Selected { state: entry.state, is_queued: entry.is_in_topic_queue() });
         }
     };
     admin.visit(filter, keep).await?;

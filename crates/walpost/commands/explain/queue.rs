@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use walpost_core::codes::Code;
+use walpost_core::codes::{self, Code};
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
 use walpost_core::dlq::deferral::Deferred;
 use walpost_core::rows::{self, Name, Reason};
@@ -66,13 +66,18 @@ impl<'a> Queue<'a> {
 
     /// Returns the entries of an ID or a key, in the order of their own IDs.
     pub(super) async fn entries(&self, sought: Sought<'_>, rows: &[Row<'_>]) -> Result<Vec<Entry>, SetupError> {
-        let (key, id) = match sought {
-            Sought::Key(key) => (Some(key.to_owned()), None),
-            // The row has the spelling that a dead letter has.
-            Sought::Id(id) => {
-                (None, Some(rows.first().map_or_else(|| label(id.as_bytes()), |row| row.event_id.clone())))
+        let Filter { mut key, event_id: id, .. } = filter_of(sought, rows);
+        if id.is_some() && matches!(self.store, Store::Dlq(_)) {
+            // Only the other entries of its key show what a parked one waits for.
+            let mut found = Vec::new();
+            self.visit(&Filter { event_id: id.clone(), ..Filter::default() }, |entry| found.push(entry)).await?;
+            found.retain(|entry| id.as_ref() == Some(&entry.event_id));
+            match found.as_slice() {
+                all if all.iter().all(|entry| entry.reason != Reason::BehindFailedRow) => return Ok(found),
+                [only] => key.clone_from(&only.key),
+                _ => {}
             }
-        };
+        }
         let mut entries = Vec::new();
         let keep = |entry: Entry| {
             if id.as_ref().is_none_or(|id| *id == entry.event_id) {
@@ -127,7 +132,13 @@ impl<'a> Queue<'a> {
             return Ok(*known);
         }
         let causes = CauseKind::ALL.iter().copied().filter(|cause| *cause != CauseKind::Parked).collect();
-        let filter = Filter { key: parked.key.clone(), causes, states: State::OPEN.to_vec(), ..Filter::default() };
+        let filter = Filter {
+            key: parked.key.clone(),
+            causes,
+            states: State::OPEN.to_vec(),
+            is_by_key: true,
+            ..Filter::default()
+        };
         let mut failed = Vec::new();
         let keep =
             |entry: Entry| failed.extend((entry.key == parked.key).then(|| (entry.route != parked.route, entry.id)));
@@ -158,11 +169,24 @@ impl<'a> Queue<'a> {
     }
 }
 
+/// Returns the filter for the entries of an ID or a key.
+pub(super) fn filter_of(sought: Sought<'_>, rows: &[Row<'_>]) -> Filter {
+    match sought {
+        Sought::Key(key) => Filter { key: Some(key.to_owned()), ..Filter::default() },
+        // The row has the spelling that a dead letter has.
+        Sought::Id(id) => {
+            let event_id = rows.first().map_or_else(|| label(id.as_bytes()), |row| row.event_id.clone());
+            Filter { event_id: Some(event_id), ..Filter::default() }
+        }
+    }
+}
+
 /// Names why a route is closed. A row that only follows one that is being sent has no such cause.
 fn short_cause(deferred: &Deferred) -> Option<String> {
     match deferred {
         Deferred::Route { cause, .. } if cause.what.is_empty() => None,
         Deferred::Route { cause, .. } => Some(cause.code.name().to_owned()),
+        Deferred::Behind { is_limited, .. } => is_limited.then(|| codes::TOPIC_RATE_LIMITED.name().to_owned()),
         Deferred::Unlisted { .. } => deferred.problem().cause.map(|cause| cause.to_string()),
     }
 }

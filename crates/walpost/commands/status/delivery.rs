@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use tokio::time::{Instant, timeout};
 use walpost_core::codes;
+use walpost_core::dlq::deferral::Deferred;
 use walpost_core::problem::finding::Finding;
 use walpost_core::problem::hint::Hint;
 use walpost_postgres::admin::repair::lock_holder;
@@ -154,6 +155,9 @@ fn conclude(look: Look, max_age: Duration, watched: Option<Duration>) -> Option<
         }
         Unsettled::Deferred(deferred) if deferred.is_paused() => {
             Delivery::new(State::Flowing, "only paused topics wait")
+        }
+        Unsettled::Deferred(Deferred::Behind { route, is_limited: true }) => {
+            Delivery::new(State::Flowing, format!("{route} is at its rate limit"))
         }
         _ if watched.is_none() => return None,
         Unsettled::Event { hides_progress: true, .. } => Delivery::new(

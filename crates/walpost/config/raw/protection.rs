@@ -6,7 +6,7 @@ use super::{Key, Section, key_name};
 use crate::config::field::Field;
 use crate::config::finding::Place;
 use crate::config::reader::TomlReader;
-use crate::config::value::{Size, Value};
+use crate::config::value::{Properties, Size, Value};
 
 section! {
     /// Upper limits on the publishing rate, and on the pending records, which walpost has read but the sink has not
@@ -26,6 +26,10 @@ section! {
         events_per_second: Option<u64> = None, "5000" | "100";
         /// The most bytes of keys, values and headers that this instance publishes per second, before compression.
         bytes_per_second: Option<Size> = None, "\"10MiB\"" | "\"1MiB\"";
+        /// The most events a second of single topics, as `"topic" = 500`. A final `*` stands for any rest of a name, and
+        /// gives each such topic that limit. Events above it wait in the DLQ table while the other topics flow. It needs
+        /// WAL mode, and `on_closed_route = "defer"`.
+        topics: Properties<true> = Properties::default(), "{ \"outbox.event.bulk\" = 500 }" | "{ \"*\" = 100 }";
     }
 }
 

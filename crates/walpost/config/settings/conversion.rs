@@ -61,6 +61,7 @@ pub(in crate::config) fn from_file(
     let keys = conversion.keys(file);
     let outboxes = conversion.outboxes(file, &keys);
     let limits = conversion.limits(&file.limits);
+    let topic_limits = conversion.topic_limits(&file.limits);
     let guard = conversion.guard(file);
     conversion.on_slot_lost(file);
     let mut sink = conversion.sink(file);
@@ -97,6 +98,7 @@ pub(in crate::config) fn from_file(
         dead_letter: dead_letter?,
         retention: retention?,
         limits: limits?,
+        topic_limits,
         guard: guard?,
         retry: retry?,
         reconcile: reconcile?,
@@ -104,6 +106,7 @@ pub(in crate::config) fn from_file(
         http: http?,
         log: log?,
     };
+    conversion.reject_unusable_topic_limits(file, &settings);
     if is_polling {
         conversion.reject_changing_columns(file, settings.all_outboxes(), &settings.poll);
     }

@@ -44,9 +44,31 @@ impl Settings {
             rate_limit: self.limits().rate(),
             retry_limits: self.retry.limits,
             isolates_keys: self.destination().is_some(),
+            topic_limits: self.topic_limits.clone(),
+            addresses_by_key: self.dead_letter.addresses_by_key,
             follows_renames: true,
             ..session::Settings::default()
         }
+    }
+
+    /// Returns whether the rows of a waiting topic form one queue in the DLQ. Otherwise they are deferred by key, if at all.
+    pub(crate) fn has_topic_queues(&self) -> bool {
+        self.dead_letter.defers && !self.orders_across_topics()
+    }
+
+    pub(crate) fn orders_across_topics(&self) -> bool {
+        self.all_outboxes().iter().any(|outbox| outbox.router.mapping().orders_across_topics)
+    }
+
+    pub(crate) fn has_several_topics(&self) -> bool {
+        let mut topics = self.all_outboxes().iter().map(|outbox| outbox.router.only_topic());
+        let first = topics.next().flatten();
+        first.is_none() || topics.any(|topic| topic != first)
+    }
+
+    /// Returns whether a failed row, or one that is deferred by key, parks its key in several topics.
+    pub(crate) fn orders_several_topics(&self) -> bool {
+        self.all_outboxes().iter().any(|outbox| outbox.router.orders_several_topics())
     }
 
     /// Returns the limits of a Kafka transaction, or `None` unless the checkpoint store is `kafka`.

@@ -90,7 +90,7 @@ pub(crate) async fn unparked_keys(settings: &Settings, tables: &[TableName]) -> 
             oldest.entry(name.clone()).or_insert(entry.id);
         }
     };
-    admin.visit(&Filter { states: State::OPEN.to_vec(), ..Filter::default() }, examine).await?;
+    admin.visit(&Filter { states: State::OPEN.to_vec(), is_by_key: true, ..Filter::default() }, examine).await?;
     for (name, id) in oldest {
         if let Some(outbox) = outbox::of_table(settings.all_outboxes(), &name)
             && let Some((_, entry)) = admin.show(id).await?

@@ -24,16 +24,31 @@ pub(crate) struct DeadLetters(BTreeMap<TableName, ById>);
 impl DeadLetters {
     /// Reads the open dead letters.
     pub(crate) async fn open(settings: &Settings) -> Result<Self, CommandError> {
-        Self::read(open_whole(settings).await?.as_ref(), State::OPEN.to_vec(), &Recorded::default()).await
+        let mut all = Self::default();
+        if let Some(admin) = open_whole(settings).await? {
+            all.read(&admin, &Filter { states: State::OPEN.to_vec(), ..Filter::default() }, |_| true).await?;
+        }
+        Ok(all)
     }
 
     /// Also reads the dropped ones that have no record, because an earlier release dropped them, or a relay just has.
-    /// Read `recorded` before the rows.
+    /// Read `recorded` before the rows. With `sought`, it reads only the matching rows of the topic queues.
     pub(crate) async fn open_and_dropped(
         admin: Option<&AnyDlqAdmin>,
         recorded: &Recorded,
+        sought: Option<&[Filter]>,
     ) -> Result<Self, CommandError> {
-        Self::read(admin, [&State::OPEN[..], &[State::Dropped]].concat(), recorded).await
+        let mut all = Self::default();
+        let Some(admin) = admin else { return Ok(all) };
+        // A row leaves its queue for the other entries, and those for the dropped ones, so this order misses none.
+        for filter in sought.unwrap_or_default() {
+            all.read(admin, filter, Listed::is_in_topic_queue).await?;
+        }
+        let open = Filter { states: State::OPEN.to_vec(), is_by_key: sought.is_some(), ..Filter::default() };
+        all.read(admin, &open, |_| true).await?;
+        let is_unrecorded = |entry: &Listed| !recorded.contains(entry.event_id.as_deref().unwrap_or_default());
+        all.read(admin, &Filter { states: vec![State::Dropped], ..Filter::default() }, is_unrecorded).await?;
+        Ok(all)
     }
 
     /// Returns those that [may belong](may_be_of) to an outbox.
@@ -47,20 +62,21 @@ impl DeadLetters {
         all
     }
 
-    async fn read(admin: Option<&AnyDlqAdmin>, states: Vec<State>, recorded: &Recorded) -> Result<Self, CommandError> {
-        let mut all = Self::default();
-        let Some(admin) = admin else { return Ok(all) };
+    async fn read(
+        &mut self,
+        admin: &AnyDlqAdmin,
+        filter: &Filter,
+        is_wanted: impl Fn(&Listed) -> bool,
+    ) -> Result<(), CommandError> {
         let mut heads = Heads::default();
         let keep = |mut entry: Listed| {
             heads.pass_on_reason(&mut entry);
-            let reason = entry.row_reason();
-            let id = entry.event_id.unwrap_or_default();
-            if reason != Reason::Dropped || !recorded.contains(&id) {
-                add(all.0.entry(entry.outbox).or_default(), id, reason);
+            if is_wanted(&entry) {
+                let reason = entry.row_reason();
+                add(self.0.entry(entry.outbox).or_default(), entry.event_id.unwrap_or_default(), reason);
             }
         };
-        admin.visit(&Filter { states, ..Filter::default() }, keep).await?;
-        Ok(all)
+        Ok(admin.visit(filter, keep).await?)
     }
 }
 
@@ -78,6 +94,9 @@ struct Head {
 
 impl Heads {
     pub(crate) fn observe(&mut self, entry: &Listed) {
+        if entry.is_in_topic_queue() {
+            return;
+        }
         let reason = entry.row_reason();
         let key = (entry.outbox.clone(), entry.route.clone(), entry.key.clone());
         let is_first = self.0.get(&key).is_none_or(|head| entry.id < head.id);

@@ -8,6 +8,7 @@
 //! 3. The erasures: [`States::of_table`].
 
 use tokio::sync::OnceCell;
+use walpost_core::dlq::admin::Filter;
 use walpost_core::problem::hint::Hint;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::rows::{Facts, Reason};
@@ -88,8 +89,16 @@ impl<'a> States<'a> {
 
     /// Returns the DLQ that it has read, if the relay has one.
     pub(crate) async fn read_dead_letters(&mut self) -> Result<Option<AnyDlqAdmin>, SetupError> {
+        self.read_some_dead_letters(None).await
+    }
+
+    /// Like [`read_dead_letters`](Self::read_dead_letters), for a caller that only looks at the rows that match `sought`.
+    pub(crate) async fn read_some_dead_letters(
+        &mut self,
+        sought: Option<&[Filter]>,
+    ) -> Result<Option<AnyDlqAdmin>, SetupError> {
         let admin = open_whole(self.settings).await?;
-        self.dead_letters = DeadLetters::open_and_dropped(admin.as_ref(), &self.recorded).await?;
+        self.dead_letters = DeadLetters::open_and_dropped(admin.as_ref(), &self.recorded, sought).await?;
         Ok(admin)
     }
 

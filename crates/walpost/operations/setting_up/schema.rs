@@ -17,9 +17,15 @@ use super::wanted;
 use crate::config::Settings;
 
 /// The tables with evidence of which rows were published. Without it, a prune keeps more rows and a fill sends more.
-/// Other settings have none of them, so a relay goes on without those that do not exist.
-const EVIDENCE: [RelayTable; 4] =
-    [RelayTable::Horizon, RelayTable::Origin, RelayTable::Statistics, RelayTable::CoverageRange];
+/// Other settings have none of them, so a relay goes on without those that do not exist. It also goes on without the
+/// table that version 2 of the schema has added, and defers by key until `init` has created that.
+const OPTIONAL: [RelayTable; 5] = [
+    RelayTable::Horizon,
+    RelayTable::Origin,
+    RelayTable::Statistics,
+    RelayTable::CoverageRange,
+    RelayTable::DeferredTopic,
+];
 
 /// The tables on which a relay relies. There are none if it keeps nothing in the database.
 #[derive(Debug, Clone, Default)]
@@ -60,7 +66,7 @@ impl Schema {
 async fn needed(sql: &sql::Session, settings: &Settings) -> Result<Vec<RelayTable>, PostgresError> {
     let mut tables = Vec::new();
     for table in wanted::support_tables(settings) {
-        if EVIDENCE.contains(&table) && !table.exists(sql).await? {
+        if OPTIONAL.contains(&table) && !table.exists(sql).await? {
             continue;
         }
         // The ranges only refine the periods in that table.

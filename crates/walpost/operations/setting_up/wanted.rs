@@ -179,6 +179,9 @@ pub(super) fn support_tables(settings: &Settings) -> Vec<RelayTable> {
     if settings.dead_letter().is_used() {
         tables.push(RelayTable::Erased);
     }
+    if settings.dead_letter().defers {
+        tables.push(RelayTable::DeferredTopic);
+    }
     tables
 }
 

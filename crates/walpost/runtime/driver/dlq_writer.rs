@@ -16,6 +16,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 use walpost_core::dlq::deferral::Deferral;
+use walpost_core::dlq::topic_queue::{Page, QueueStep};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, TableNames};
 use walpost_core::port::{DeadLetters, Ticket};
 use walpost_core::problem::Problem;
@@ -87,6 +88,8 @@ pub(super) enum Failed {
 #[derive(Debug)]
 pub(super) enum Request {
     DeadLetter(Ticket, Box<DeadLetter>),
+    Separate(Ticket, DeadLetterId, Box<DeadLetter>),
+    Step(QueueStep),
     Conclude(DeadLetterId, Conclusion),
     /// With keys, it is enough to find that those are no longer parked.
     TakeInventory(Option<Vec<ParkingKey>>),
@@ -96,6 +99,8 @@ pub(super) enum Request {
 #[derive(Debug)]
 enum Call {
     DeadLetter(Vec<Ticket>, Vec<DeadLetter>),
+    Separate(Vec<Ticket>, Vec<(DeadLetterId, DeadLetter)>),
+    Step(QueueStep),
     Conclude(Vec<(DeadLetterId, Conclusion)>),
     TakeInventory(Option<Vec<ParkingKey>>),
     Poll(bool),
@@ -106,6 +111,7 @@ enum Call {
 pub(super) enum Response {
     /// These rows are stored durably. Each flag says whether the entry is new.
     DeadLetter(Vec<(Ticket, bool)>),
+    Stepped(Page),
     Concluded(Vec<DeadLetterId>),
     Inventory(Inventory),
     Unparked(Vec<ParkingKey>),
@@ -235,6 +241,19 @@ impl DlqWriter {
                 }
                 Call::DeadLetter(tickets, entries)
             }
+            Request::Separate(ticket, id, entry) => {
+                let mut tickets = vec![ticket];
+                let mut rows = vec![(id, *entry)];
+                while rows.len() < BATCH
+                    && let Some(Request::Separate(..)) = self.requests.front()
+                    && let Some(Request::Separate(ticket, id, entry)) = self.requests.pop_front()
+                {
+                    tickets.push(ticket);
+                    rows.push((id, *entry));
+                }
+                Call::Separate(tickets, rows)
+            }
+            Request::Step(step) => Call::Step(step),
             Request::Conclude(id, conclusion) => {
                 let mut conclusions = vec![(id, conclusion)];
                 while let Some(Request::Conclude(..)) = self.requests.front()
@@ -259,6 +278,7 @@ impl DlqWriter {
                 if marked.is_empty() { self.schedule_poll() } else { self.poll_at = Instant::now() }
             }
             Ok(Response::Inventory(_) | Response::Unparked(_)) => self.unread = None,
+            Ok(Response::Stepped(_)) => {}
             Ok(Response::Concluded(_)) => {
                 self.ended_at = Some(Instant::now());
                 // A probe may have succeeded after the last poll.
@@ -312,6 +332,11 @@ async fn perform<L: DeadLetters>(store: &mut L, call: Call) -> Result<Response, 
             let new = store.write(&entries).await?;
             Response::DeadLetter(tickets.into_iter().zip(new).collect())
         }
+        Call::Separate(tickets, rows) => {
+            let were_queued = store.separate(&rows).await?;
+            Response::DeadLetter(tickets.into_iter().zip(were_queued).collect())
+        }
+        Call::Step(step) => Response::Stepped(store.step(&step).await?),
         Call::Conclude(conclusions) => {
             store.conclude(&conclusions).await?;
             Response::Concluded(conclusions.into_iter().map(|(id, _)| id).collect())

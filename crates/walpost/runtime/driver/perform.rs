@@ -71,6 +71,11 @@ impl<S: Source> Driver<'_, S> {
                 }
                 Action::ReportRename(rename) => report_rename(&rename),
                 Action::DeadLetter(ticket, entry) => self.write_dead_letter(sink.as_deref_mut(), ticket, entry, now),
+                Action::Separate(ticket, id, entry) => {
+                    self.expect_dead_letter(ticket, &entry);
+                    self.request(Request::Separate(ticket, id, entry));
+                }
+                Action::Step(step) => self.request(Request::Step(step)),
                 Action::Conclude(id, conclusion) => self.conclude(sink.as_deref_mut(), id, conclusion, now),
                 Action::TakeInventory => {
                     let keys = self.session.take_emptied_keys();

@@ -170,6 +170,7 @@ impl<S: Source> Driver<'_, S> {
                     self.session.dead_lettered(ticket, is_new);
                 }
             }
+            Ok(dlq_writer::Response::Stepped(page)) => self.session.stepped(page, self.clock.now()),
             Ok(dlq_writer::Response::Concluded(ids)) => {
                 for id in ids {
                     self.session.concluded(id);

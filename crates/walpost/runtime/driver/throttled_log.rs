@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use walpost_core::codes;
 use walpost_core::diagnostics::label::EventLabel;
+use walpost_core::dlq::deferral::Deferred;
 use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey};
 use walpost_core::port::Ticket;
 use walpost_core::problem::finding::Finding;
@@ -69,12 +70,20 @@ pub(super) struct DeadLetterLog {
     /// The keys whose last entry other than a parked one was deferred.
     /// The value is whether it waits for a paused topic.
     deferred_keys: BTreeMap<ParkingKey, bool>,
+    /// The reason with which a row was last appended to each topic's queue.
+    queue_reasons: BTreeMap<String, Arc<Deferred>>,
 }
 
 impl DeadLetterLog {
     /// Notes a write to the DLQ, which may be a retry.
     pub(super) fn expect(&mut self, ticket: Ticket, entry: &DeadLetter, failures: u32) {
         if self.unstored.contains_key(&ticket) {
+            return;
+        }
+        // The rows of a topic's queue all have the same reason, so only the first is of interest.
+        if let Cause::Queued(reason) = &entry.cause
+            && (matches!(**reason, Deferred::Behind { .. }) || self.is_logged(reason))
+        {
             return;
         }
         self.count += 1;
@@ -84,12 +93,21 @@ impl DeadLetterLog {
         }
     }
 
+    /// Returns whether a row has already been appended with this reason, and remembers it.
+    fn is_logged(&mut self, reason: &Arc<Deferred>) -> bool {
+        if self.queue_reasons.len() >= MAX_LABELS {
+            self.queue_reasons.clear();
+        }
+        let last = self.queue_reasons.insert(reason.route().to_owned(), Arc::clone(reason));
+        last.is_some_and(|last| Arc::ptr_eq(&last, reason))
+    }
+
     fn follow_key(&mut self, entry: &DeadLetter) {
         /// Rows choose the keys, and only a few of their lines are logged.
         const MAX_KEYS: usize = 10_000;
         let Some(key) = &entry.parking_key else { return };
         match &entry.cause {
-            Cause::Parked => {}
+            Cause::Parked | Cause::Queued(_) => {}
             Cause::Deferred(deferred) if self.deferred_keys.len() < MAX_KEYS => {
                 self.deferred_keys.insert(key.clone(), deferred.is_paused());
             }
@@ -104,7 +122,7 @@ impl DeadLetterLog {
             let head = entry.parking_key.as_ref().and_then(|key| self.deferred_keys.get(key));
             // The log has the pause itself.
             let is_paused = match &entry.cause {
-                Cause::Deferred(deferred) => deferred.is_paused(),
+                Cause::Deferred(deferred) | Cause::Queued(deferred) => deferred.is_paused(),
                 Cause::Parked => head == Some(&true),
                 Cause::Row(_) | Cause::Route(_) => false,
             };

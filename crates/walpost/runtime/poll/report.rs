@@ -118,6 +118,9 @@ impl Reporter {
         };
         self.recorder.report_failed(failure);
         let event_id = row.and_then(|row| row.label().message_id);
+        if failure.class == Class::Sink {
+            self.recorder.failed_in(row.and_then(|row| Some(Arc::clone(&row.record.as_ref()?.as_ref().ok()?.topic))));
+        }
         self.recorder.poll_failed(failure, event_id, self.recorder.status().clock().now());
         if !matches!(failure.class, Class::Withdrawn | Class::Row)
             && event_log::begins_retry_period(&mut self.delivery_logged_at)

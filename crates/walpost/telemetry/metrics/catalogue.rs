@@ -100,8 +100,10 @@ metrics! {
     Gauge "walpost_oldest_pending_age_seconds" [] = |facts, to| to.put_known(facts.oldest_pending_seconds());
     /// Events that wait to be published, excluding dead letters. Poll mode counts the rows that are due or being
     /// retried. WAL mode counts the received events, and estimates the rest from the number of events per byte of
-    /// recent WAL.
-    Gauge "walpost_pending_events" [] = |facts, to| to.put_known(facts.pending_events());
+    /// recent WAL. It is absent in the middle of a large transaction, whose rest the relay cannot estimate.
+    Gauge "walpost_pending_events" [] = |facts, to| {
+        to.put_known(facts.pending_events().filter(|_| !facts.is_in_large_transaction()));
+    };
     /// Commit time of the last settled transaction, as a Unix timestamp. An old value is normal for an idle outbox.
     Gauge "walpost_last_settled_commit_time_seconds" [] = |facts, to| {
         if let Some(view) = &facts.snapshot.last
@@ -225,7 +227,7 @@ metrics! {
     /// Dead letters that have been neither replayed nor dropped.
     Gauge "walpost_dead_letters_open" [] = |facts, to| {
         let Some(dlq) = &facts.snapshot.dlq else { return };
-        to.count(dlq.open);
+        to.count(dlq.open.saturating_sub(facts.snapshot.rate_limited_rows));
     };
     /// Those of them that have failed, and so wait for an operator. The others are deferred, or follow one of these.
     Gauge "walpost_dead_letters_failed" [] = |facts, to| {
@@ -237,7 +239,7 @@ metrics! {
     Gauge "walpost_oldest_dead_letter_age_seconds" [] = |facts, to| {
         let Some(dlq) = &facts.snapshot.dlq else { return };
         let age = facts.snapshot.oldest_dead_letter.and_then(|time| facts.wall.since(time));
-        to.put_known(if dlq.open == 0 { Some(0.0) } else { age.map(|age| age.as_secs_f64()) });
+        to.put_known(if dlq.open <= facts.snapshot.rate_limited_rows { Some(0.0) } else { age.map(|age| age.as_secs_f64()) });
     };
     /// Keys whose later events are parked behind a dead letter.
     Gauge "walpost_parked_keys" [] = |facts, to| {

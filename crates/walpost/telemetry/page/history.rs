@@ -68,6 +68,7 @@ impl History {
                 events,
                 events_per_second: rate(events_before, events, elapsed),
                 bytes_per_second: rate(bytes_before, bytes, elapsed),
+                waiting: None,
             }
         };
         let mut topics: Vec<Topic> = by_topic(last).into_iter().map(topic).collect();

@@ -116,6 +116,9 @@ pub(crate) struct Topic {
     pub(crate) events: u64,
     pub(crate) events_per_second: f64,
     pub(crate) bytes_per_second: f64,
+    /// Why its events wait, and how many do, in words.
+    #[serde(default)]
+    pub(crate) waiting: Option<String>,
 }
 
 /// The oldest failed rows, without the rows that are parked behind them.

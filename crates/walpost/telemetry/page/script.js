@@ -10,7 +10,7 @@
  * @typedef {{label: string, text: Part[]}} Line
  * @typedef {{level: Level, codes: string[], title: string, message: ?string, next_step: string,
  *   runbook: string, lines: Line[]}} Problem
- * @typedef {{name: string, events: number, events_per_second: number, bytes_per_second: number}} Topic
+ * @typedef {{name: string, events: number, events_per_second: number, bytes_per_second: number, waiting: ?string}} Topic
  * @typedef {{id: number, state: string, age_seconds: ?number, destination: ?string, key: ?string,
  *   reason: ?string, state_name: string, leaves_by_itself: boolean}} FailedRow
  * @typedef {{relay: string, database: string, slot: ?string, topics: Topic[], topic_count: number,
@@ -208,7 +208,8 @@ function topics(details) {
     const bar = element("div", "bar");
     bar.style.width = `${(100 * topic.events_per_second) / busiest}%`;
     const numbers = [count(topic.events_per_second), `${bytes(topic.bytes_per_second)}/s`, count(topic.events)];
-    return element("tr", "", element("td", "", topic.name, bar), ...numbers.map((text) => element("td", "", text)));
+    const name = element("td", "", topic.name, topic.waiting ? note(topic.waiting) : bar);
+    return element("tr", "", name, ...numbers.map((text) => element("td", "", text)));
   });
   const head = element("tr", "", ...["Name", "Read/s", "Data", "Total read"].map((text) => element("th", "", text)));
   const table = element("table", "", element("thead", "", head), element("tbody", "", ...rows));

@@ -101,6 +101,7 @@ impl Recorder {
             confirmed: Lsn::INVALID,
             pending: Load { records: pending, bytes: status.pending.bytes },
             in_flight: status.in_flight,
+            rows_in_open_transaction: 0,
             oldest_unsettled: report.oldest_pending,
             last_settled: None,
             counters: self.totals.counters,
@@ -145,7 +146,13 @@ impl Recorder {
         if has_records || status.outage.is_some() || !self.is_sink_reachable {
             self.poll_outage.tried_at = Some(now);
         }
-        let has_ended = has_acknowledged || self.poll_outage.is_idle(report.retry_ceiling, now);
+        // The destination's maintenance is a usual reason for a pause.
+        let is_paused = {
+            let snapshot = self.status.lock();
+            let is_topic_paused = |topic: &Arc<str>| snapshot.pauses.topics.contains_key(&**topic);
+            snapshot.pauses.relay.is_some() || snapshot.failed_topic.as_ref().is_some_and(is_topic_paused)
+        };
+        let has_ended = has_acknowledged || is_paused || self.poll_outage.is_idle(report.retry_ceiling, now);
         self.end_sink_outage(has_ended);
         if has_ended || status.outage.is_some() {
             self.poll_outage.failure.clone_from(&status.outage);

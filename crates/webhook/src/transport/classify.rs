@@ -20,7 +20,7 @@ pub(super) fn response(options: &Options, response: &Response, topic: &str) -> S
         (404 | 405 | 410, _) => (ErrorKind::RouteClosed, "add that path to the receiver, or correct sink.webhook.url"),
         (407, _) => (ErrorKind::Denied, "check the user and the password in sink.webhook.proxy"),
         (401 | 403, _) => (ErrorKind::Denied, "check the secret, the token and the clock"),
-        (429 | 503, Some(pause)) => (ErrorKind::Throttled(pause), "all requests wait for its Retry-After"),
+        (429 | 503, Some(pause)) => (ErrorKind::Throttled(pause), "the requests to that URL wait for its Retry-After"),
         (429, None) => (ErrorKind::Throttled(Duration::ZERO), "set limits.events_per_second to its rate limit"),
         (503, None) => (ErrorKind::Throttled(Duration::ZERO), "see the receiver's log"),
         (504, _) => (ErrorKind::TimedOut, "see the receiver's log"),

@@ -51,6 +51,10 @@ impl Url {
         Ok(Self { server, credentials, template })
     }
 
+    pub(super) fn depends_on_topic(&self) -> bool {
+        self.template.has(Placeholder::Topic) || self.template.has(Placeholder::Type)
+    }
+
     pub(super) fn origin(&self) -> String {
         self.server.to_string().trim_end_matches('/').to_owned()
     }

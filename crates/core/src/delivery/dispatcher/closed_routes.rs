@@ -1,7 +1,8 @@
 //! [Defers](crate::dlq::deferral) the records of a closed route, without a bisection and without holding the other
 //! routes.
 //!
-//! A sink that isolates keys fails one record at no cost to the others, so the first row of each key is simply tried.
+//! The first failure gives the topic a [queue](crate::dlq::topic_queue), which takes its later rows untried. Where rows
+//! are deferred by key instead, a sink that isolates keys simply tries the first row of each key.
 //!
 //! Kafka's producer needs a reset after a failure. The dispatcher therefore remembers each closed topic, and defers its
 //! rows untried until a probe succeeds. The producer avoids the reset if its metadata shows that the topic is closed,
@@ -55,14 +56,23 @@ impl<P: Copy + Ord> Dispatcher<P> {
         if !applies {
             return false;
         }
-        let cause = Cause::Deferred(Deferred::for_topic(&record.topic, event_type(record), failure.into()).into());
+        // A record that the sink has not tried has failed because of its whole topic.
+        let is_about_address = self.addresses_by_key || event_type(record).is_some();
+        let is_about_topic = failure.is_untried || !self.isolates_keys || !is_about_address;
+        let has_queue = self.dlq.topics.has_room() || self.dlq.topics.get(&record.topic).is_some();
+        let cause = if is_about_topic && has_queue && self.dlq.deferral.has_topic_queues {
+            Cause::Queued(Deferred::for_topic(&record.topic, None, failure.into()).into())
+        } else {
+            Cause::Deferred(Deferred::for_topic(&record.topic, event_type(record), failure.into()).into())
+        };
         if !self.isolates_keys {
             self.close_topic(Arc::clone(&record.topic), cause.clone(), !failure.is_untried, now);
         }
         match replay {
             Some(id) if self.dlq.may_defer(id) => self.return_replay(ticket, id, cause),
             Some(id) => self.return_replay(ticket, id, Cause::Route(Arc::clone(&failure.problem))),
-            None if self.isolates_keys => {
+            // If the topic has a queue, the row joins that when it reaches the front, because it may have later rows.
+            None if self.isolates_keys && !self.has_queue_for(ticket) => {
                 self.apply_disposition(ticket, Disposition::DeadLetter(cause), failure, now);
             }
             // The rows of the topic are deferred in WAL order, as each reaches the front of the queue.
@@ -74,8 +84,13 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Defers the rows of these topics untried. Call it before the first row.
     pub(crate) fn pause_topics(&mut self, topics: &BTreeSet<Arc<str>>) {
         for topic in topics {
-            let deferred = Deferred::for_topic(topic, None, pause::row_reason(topic));
-            self.paused_topics.insert(Arc::clone(topic), Cause::Deferred(deferred.into()));
+            let reason = Arc::new(Deferred::for_topic(topic, None, pause::row_reason(topic)));
+            if let Some(queue) = self.dlq.topics.get_mut(topic) {
+                queue.pause(&reason);
+            }
+            let cause = Cause::Queued(reason);
+            self.paused_topics
+                .insert(Arc::clone(topic), if self.dlq.deferral.has_topic_queues { cause } else { cause.by_key() });
         }
     }
 
@@ -86,7 +101,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         Some(if self.dlq.may_defer(id) { deferred.clone() } else { Cause::Route(pause::row_reason(topic).into()) })
     }
 
-    fn close_topic(&mut self, topic: Arc<str>, cause: Cause, needs_reset: bool, now: Moment) {
+    pub(super) fn close_topic(&mut self, topic: Arc<str>, cause: Cause, needs_reset: bool, now: Moment) {
         let mut pause = self.closed_topics.remove(&topic).map_or(Duration::ZERO, |closed| closed.pause);
         if !needs_reset {
             pause = Duration::ZERO;

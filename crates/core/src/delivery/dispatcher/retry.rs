@@ -122,6 +122,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             _ if !is_suspect => {}
             (Origin::Log(_), _) => self.bisection.suspect_row(*identity),
             (Origin::Replay(id), _) => self.bisection.suspect_replay(*id),
+            (Origin::Queued(queued), _) => self.bisection.suspect_replay(queued.id),
         }
     }
 
@@ -151,6 +152,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     fn isolate(&mut self, ticket: Ticket) {
         match self.ledger.item(ticket) {
             Some(Item { origin: Origin::Replay(id), .. }) => self.bisection.suspect_replay(*id),
+            Some(Item { origin: Origin::Queued(queued), .. }) => self.bisection.suspect_replay(queued.id),
             Some(Item { identity, origin: Origin::Log(_), .. }) => self.bisection.isolate(*identity),
             None => {}
         }
@@ -163,7 +165,12 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     /// Fails a replay, and cancels the later replays of its key so that they cannot overtake it.
     pub(crate) fn fail_replay(&mut self, id: DeadLetterId, cause: Cause) {
-        for later in self.dlq.fail_replay(id, cause) {
+        let later = self.dlq.fail_replay(id, cause);
+        self.cancel_waiting_replays(later);
+    }
+
+    pub(super) fn cancel_waiting_replays(&mut self, ids: Vec<DeadLetterId>) {
+        for later in ids {
             if let Some(ticket) = self.ledger.waiting_replay(later) {
                 self.ledger.cancel_replay(ticket);
             }
@@ -217,6 +224,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let policy = &self.dlq.policy;
         match (failure.class, &self.ledger.item(ticket)?.origin) {
             (Class::Row | Class::Route, Origin::Replay(id)) => Some(Disposition::FailReplay(*id)),
+            (Class::Row | Class::Route, Origin::Queued(_)) => {
+                Some(Disposition::DeadLetter(Cause::Row(Arc::clone(&failure.problem))))
+            }
             (Class::Row, Origin::Log(_)) if policy.on_bad_row == OnBadRow::Stop => None,
             (Class::Row, Origin::Log(_)) => Some(Disposition::DeadLetter(Cause::Row(Arc::clone(&failure.problem)))),
             (Class::Route, Origin::Log(_)) if policy.on_closed_route == OnClosedRoute::Hold => None,
@@ -234,10 +244,13 @@ impl<P: Copy + Ord> Dispatcher<P> {
     ) {
         match disposition {
             Disposition::FailReplay(id) => self.return_replay(ticket, id, Cause::Row(Arc::clone(&failure.problem))),
+            Disposition::DeadLetter(cause) if self.ledger.item(ticket).and_then(Item::queued).is_some() => {
+                self.separate(ticket, cause, now);
+            }
             Disposition::DeadLetter(cause) => {
                 let Some(Item { identity, origin: Origin::Log(row), .. }) = self.ledger.item(ticket) else { return };
                 match self.dlq.limit_error(ticket, *identity, &cause, row) {
-                    None => self.begin_dead_letter(ticket, cause),
+                    None => self.begin_dead_letter(ticket, cause, now),
                     Some(limit_error) => {
                         let retry_at = now.after(self.backoff.next_wait());
                         self.stall_reason = None;

@@ -14,7 +14,14 @@ pub(super) struct Footprint {
     pub(super) key: Option<ParkingKey>,
     pub(super) is_root: bool,
     pub(super) is_deferred: bool,
+    /// Whether it is in its topic's queue, which has its own counts.
+    pub(super) is_queued: bool,
     pub(super) parked_bytes: u64,
+}
+
+impl Footprint {
+    pub(super) const QUEUED: Self =
+        Self { key: None, is_root: false, is_deferred: true, is_queued: true, parked_bytes: 0 };
 }
 
 /// The totals of all open dead letters, and the keys that they park.
@@ -35,6 +42,9 @@ pub(super) struct KeyEntries {
     pub(super) since: Ticket,
     /// The place of the key's earliest dead letter, if it had any when the session began. Earlier rows are not parked.
     pub(super) first: Option<Place>,
+    /// The same for all of its dead letters. Only the rows of a topic's queue go by it, because their tickets do not
+    /// show their age.
+    pub(super) earliest: Option<Place>,
     /// Whether an inventory discovered the key in the middle of the session.
     pub(super) is_late: bool,
     /// Whether one of its dead letters has failed, as opposed to being deferred or parked.
@@ -54,6 +64,7 @@ impl KeyEntries {
             count: 0,
             since: ticket,
             first: None,
+            earliest: None,
             is_late: false,
             has_failed: false,
             active_replays: 0,
@@ -74,6 +85,12 @@ impl KeyEntries {
     pub(super) fn blocks(&self, ticket: Ticket, place: &Place) -> bool {
         self.since <= ticket && !self.first.is_some_and(|first| place.is_before(&first))
     }
+
+    /// Like [`blocks`](Self::blocks), for a row of a topic's queue. If in doubt, the row is parked. It keeps its ID, so
+    /// it is then still replayed in its turn.
+    pub(super) fn blocks_queued(&self, place: &Place) -> bool {
+        place.is_filled || !self.earliest.is_some_and(|earliest| place.is_before(&earliest))
+    }
 }
 
 impl OpenEntries {
@@ -82,13 +99,16 @@ impl OpenEntries {
         let mut keys: BTreeMap<TableName, BTreeMap<KeyTexts, KeyEntries>> = BTreeMap::new();
         for Parked { key: ParkingKey { table, route, key }, entries: count, first, has_failed } in parked {
             let texts = (key, route);
-            let entries = KeyEntries { count, has_failed, ..entries_of(&table, &texts, first) };
+            let entries = KeyEntries { count, has_failed, earliest: Some(first), ..entries_of(&table, &texts, first) };
             keys.entry(table).or_default().insert(texts, entries);
         }
         Self { keys, count, roots, parked_bytes }
     }
 
     pub(super) fn add(&mut self, footprint: &Footprint, ticket: Ticket, place: Place) {
+        if footprint.is_queued {
+            return;
+        }
         self.count += 1;
         if footprint.is_root {
             self.roots += 1;
@@ -102,6 +122,7 @@ impl OpenEntries {
             entries.has_failed |= footprint.is_root;
             entries.since = entries.since.min(ticket);
             entries.first = entries.first.map(|first| first.earlier(place));
+            entries.earliest = Some(entries.earliest.map_or(place, |earliest| earliest.earlier(place)));
         }
     }
 
@@ -137,6 +158,9 @@ impl OpenEntries {
 
     /// Uncounts a dead letter. Returns whether its key now appears to have none left.
     pub(super) fn remove(&mut self, footprint: &Footprint) -> bool {
+        if footprint.is_queued {
+            return false;
+        }
         self.count = self.count.saturating_sub(1);
         if footprint.is_root {
             self.roots = self.roots.saturating_sub(1);

@@ -62,6 +62,9 @@ impl DlqTracker {
     /// gap and would accept the next one.
     pub(crate) fn on_marked(&mut self, marked: Marked, failed: Option<&Arc<Problem>>) {
         let Marked { id, request, letter: ref dead_letter, .. } = marked;
+        if dead_letter.cause.is_queued() {
+            return self.on_marked_in_queue(&marked);
+        }
         let has_uncommitted_failure = self.uncommitted_conclusions.get(&id).is_some_and(|is_final| !is_final);
         if has_uncommitted_failure {
             // The store still returns the old mark, because the replay's failure is not committed yet.
@@ -90,7 +93,8 @@ impl DlqTracker {
         {
             self.pause_key(key.clone());
         }
-        let footprint = Footprint { key, is_root, is_deferred: dead_letter.cause.is_deferred(), parked_bytes };
+        let footprint =
+            Footprint { key, is_root, is_deferred: dead_letter.cause.is_deferred(), is_queued: false, parked_bytes };
         self.set_replay_active(&footprint, true);
         self.replays.insert(id, footprint);
         let replay = match (request, failed) {
@@ -117,7 +121,12 @@ impl DlqTracker {
     /// Concludes a replay as failed, and cancels the later replays of its key. Returns the cancelled IDs.
     pub(crate) fn fail_replay(&mut self, id: DeadLetterId, cause: Cause) -> Vec<DeadLetterId> {
         let key = self.replays.get(&id).and_then(|footprint| footprint.key.clone());
-        self.queue_conclusion(id, Conclusion::Returned(cause));
+        self.queue_conclusion(id, Conclusion::Returned(cause.by_key()));
+        self.cancel_replays_after(id, key)
+    }
+
+    /// Cancels the replays of a key's dead letters after this one, and returns their IDs.
+    pub(super) fn cancel_replays_after(&mut self, id: DeadLetterId, key: Option<ParkingKey>) -> Vec<DeadLetterId> {
         if key.is_none() || !self.is_parking() {
             return Vec::new();
         }
@@ -188,27 +197,32 @@ impl DlqTracker {
 
     /// Returns whether a description must be requested to route replays. Returns `true` only once for each request.
     pub(crate) fn take_describe_request(&mut self) -> bool {
-        !self.unrouted.is_empty() && !std::mem::replace(&mut self.is_describe_requested, true)
+        if self.describe_request.is_some() {
+            return false;
+        }
+        self.describe_request = self.undescribed().map(|(relation, _)| relation);
+        self.describe_request.is_some()
     }
 
-    /// Returns the OID and outbox of the next relation that replays need described.
+    /// Returns the OID and outbox of the next relation that replays or the rows of a topic's queue need described.
     pub(crate) fn undescribed(&self) -> Option<(u32, &TableName)> {
-        self.unrouted.first().map(|marked| (marked.letter.row.relation_id(), &marked.letter.table))
+        let of_page = self.undescribed_page.as_ref().map(|(relation, table)| (*relation, table));
+        of_page.or_else(|| self.unrouted.first().map(|marked| (marked.letter.row.relation_id(), &marked.letter.table)))
     }
 
     /// Returns whether a requested description is outstanding.
     pub(crate) fn is_awaiting_description(&self) -> bool {
-        self.is_describe_requested
+        self.describe_request.is_some()
     }
 
     /// Returns whether the outstanding description is for this relation.
     pub(crate) fn awaits_description_of(&self, relation: u32) -> bool {
-        self.is_describe_requested && self.undescribed().is_some_and(|(awaited, _)| awaited == relation)
+        self.describe_request == Some(relation)
     }
 
     /// Removes and returns the replays that waited for this relation's description.
     pub(crate) fn take_described(&mut self, relation: u32) -> Vec<Marked> {
-        self.is_describe_requested = false;
+        self.describe_request = None;
         let unrouted = std::mem::take(&mut self.unrouted).into_iter();
         let (described, rest) = unrouted.partition(|marked| marked.letter.row.relation_id() == relation);
         self.unrouted = rest;
@@ -217,7 +231,7 @@ impl DlqTracker {
 
     /// Returns whether to poll for marks: some dead letter is open, and no replay but a probe is active.
     pub(crate) fn wants_marked(&self) -> bool {
-        self.open.count > 0 && self.has_only_probes()
+        (self.open.count > 0 || !self.topics.is_empty()) && self.has_only_probes()
     }
 
     /// A probe can take until a timeout, and must not delay other replays and drops.

@@ -20,7 +20,7 @@ use crate::position::{Identity, Place};
 use crate::table::TableName;
 
 /// The open dead letters of one parking key, with the parts of that key.
-type OpenKey<'a> = (&'a TableName, &'a KeyTexts, &'a KeyEntries);
+pub(super) type OpenKey<'a> = (&'a TableName, &'a KeyTexts, &'a KeyEntries);
 
 /// The state of the older queues that a replay must not overtake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl DlqTracker {
         submitted.find(|write| write.ticket == ticket)?.footprint.key.as_ref()
     }
 
-    fn open_key(&self, ticket: Ticket, place: &Place, row: &WalRow) -> Option<OpenKey<'_>> {
+    pub(super) fn open_key(&self, ticket: Ticket, place: &Place, row: &WalRow) -> Option<OpenKey<'_>> {
         if self.open.keys.is_empty() || !self.is_parking() {
             return None;
         }
@@ -154,7 +154,7 @@ fn queues_of<'a>(
 fn wal_row(ledger: &Ledger<impl Copy + Ord>, ticket: Ticket) -> Option<&WalRow> {
     match &ledger.item(ticket)?.origin {
         Origin::Log(row) => Some(row),
-        Origin::Replay(_) => None,
+        Origin::Replay(_) | Origin::Queued(_) => None,
     }
 }
 

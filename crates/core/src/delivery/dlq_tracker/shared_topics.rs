@@ -4,6 +4,7 @@
 //! another outbox with that key and topic holds the stream. A failed row does not do that, because it needs an operator.
 
 use super::DlqTracker;
+use super::open_entries::KeyEntries;
 use crate::codes;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::WalRow;
@@ -16,11 +17,21 @@ use crate::table::TableName;
 impl DlqTracker {
     /// Returns why a row must wait for the deferred rows of another outbox, if it must.
     pub(crate) fn shared_topic_hold(&self, ticket: Ticket, identity: Identity, row: &WalRow) -> Option<Failure> {
+        let place = Place::of(identity, row.commit_time);
+        self.hold_by(row, |entries| entries.blocks(ticket, &place))
+    }
+
+    /// The same for a row of a topic's queue, which holds only that queue.
+    pub(crate) fn shared_topic_hold_of_queued(&self, identity: Identity, row: &WalRow) -> Option<Failure> {
+        let place = Place::of(identity, row.commit_time);
+        self.hold_by(row, |entries| entries.blocks_queued(&place))
+    }
+
+    fn hold_by(&self, row: &WalRow, blocks: impl Fn(&KeyEntries) -> bool) -> Option<Failure> {
         if !self.deferral.is_active {
             return None;
         }
         let own = &row.head.table;
-        let place = Place::of(identity, row.commit_time);
         for (table, keys) in &self.open.keys {
             if keys.is_empty() || table == own || self.is_former_name(table, row) {
                 continue;
@@ -29,7 +40,7 @@ impl DlqTracker {
             let of_key = keys.range((key.clone(), None)..).take_while(|((other, _), _)| *other == key);
             for ((_, other_route), entries) in of_key {
                 if !entries.has_failed
-                    && entries.blocks(ticket, &place)
+                    && blocks(entries)
                     && self.fields.may_share_topic(own, route.as_deref(), table, other_route.as_deref())
                 {
                     return Some(hold_error(own, table));

@@ -96,6 +96,14 @@ pub struct Stored {
     pub bytes: i64,
 }
 
+impl Listed {
+    /// Returns whether it is a row of a [topic's queue](crate::dlq::topic_queue).
+    #[must_use]
+    pub fn is_in_topic_queue(&self) -> bool {
+        self.attempts == 0 && self.deferred().is_some() && State::OPEN.contains(&self.state)
+    }
+}
+
 impl<S> Listed<S> {
     /// Returns the closed route or the paused topic that it waits for.
     #[must_use]

@@ -6,6 +6,7 @@ use crate::dlq::{Cause, Row};
 use crate::position::{Identity, Timeline};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Cell, Insert, Tuple};
+use crate::router::event::Event;
 use crate::router::{Mapping, Router};
 use crate::table::description::{ColumnDescription, TypeDescription, TypeKind};
 use crate::time::Timestamp;

@@ -9,7 +9,9 @@ use super::{Bisection, Notice, SessionError, TransactionLimits};
 use super::{Session, Start};
 use crate::delivery::attempts::RetryLimits;
 use crate::delivery::throttle::RateLimit;
+use crate::delivery::topic_queues::TopicLimits;
 use crate::diagnostics::failure::Failure;
+use crate::dlq::topic_queue::QueueStep;
 use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Policy};
 use crate::port::Ticket;
 use crate::position::{Identity, Progress};
@@ -50,10 +52,14 @@ pub struct Settings {
     pub dlq_policy: Policy,
     /// The most records and bytes to publish in a second.
     pub rate_limit: RateLimit,
+    /// The rate limits of single topics. A row above its limit waits in its topic's queue.
+    pub topic_limits: TopicLimits,
     /// A rejected record is retried within these limits before the dead-letter policy applies.
     pub retry_limits: RetryLimits,
     /// Whether the sink isolates keys, so that a failure need not stop the other keys.
     pub isolates_keys: bool,
+    /// Whether the sink's addresses depend on the key, so that one key's address can be closed alone.
+    pub addresses_by_key: bool,
     /// Whether the session waits for a stop request at its last position, and replays dead letters meanwhile.
     pub awaits_stop: bool,
     /// Whether it looks up the current names of tables, with [`Action::LookUpName`].
@@ -79,7 +85,9 @@ impl Default for Settings {
             dlq_policy: Policy::default(),
             rate_limit: RateLimit::default(),
             retry_limits: RetryLimits::default(),
+            topic_limits: TopicLimits::default(),
             isolates_keys: false,
+            addresses_by_key: false,
             awaits_stop: false,
             follows_renames: false,
             small_dlq: 500,
@@ -89,7 +97,7 @@ impl Default for Settings {
 
 /// An operation for the driver to perform.
 ///
-/// The driver must perform the DLQ actions (`DeadLetter`, `Conclude` and `TakeInventory`) in order. If one fails, it
+/// The driver must perform the DLQ actions (from `DeadLetter` to `TakeInventory`) in order. If one fails, it
 /// must discard the ones still queued and call [`Session::dlq_failed`]. In exactly-once mode, `DeadLetter` and
 /// `Conclude` go to the sink, and the driver reports a refusal to [`Session::dlq_write_refused`].
 #[derive(Debug)]
@@ -101,6 +109,11 @@ pub enum Action<'a> {
     Publish(Ticket, &'a Record),
     /// Write the dead letter to the DLQ store, then call [`Session::dead_lettered`].
     DeadLetter(Ticket, Box<DeadLetter>),
+    /// Take this row out of its topic's queue, and give it the dead letter's cause and key. Then call
+    /// [`Session::dead_lettered`].
+    Separate(Ticket, DeadLetterId, Box<DeadLetter>),
+    /// Perform the step on a topic's queue, and pass its page to [`Session::stepped`].
+    Step(QueueStep),
     /// Store the outcome of a marked dead letter, then call [`Session::concluded`].
     Conclude(DeadLetterId, Conclusion),
     /// Read the DLQ store's inventory, and pass it to [`Session::inventoried`].

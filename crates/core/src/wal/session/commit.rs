@@ -6,6 +6,7 @@
 
 use super::{Action, Cause, Phase, Session};
 use crate::delivery::dlq_tracker::DlqCommand;
+use crate::delivery::ledger::Item;
 use crate::delivery::transaction::SinkTransaction;
 use crate::diagnostics::failure::Failure;
 use crate::port::{Delivery, Ticket};
@@ -45,11 +46,15 @@ impl Session {
         let (action, weight) = match command {
             DlqCommand::Write(ticket, cause) => {
                 let dead_letter = Box::new(self.dispatcher.dead_letter(ticket, cause)?);
+                if let Some(queued) = self.dispatcher.ledger.item(ticket).and_then(Item::queued) {
+                    return Some(Action::Separate(ticket, queued.id, dead_letter));
+                }
                 let weight = dead_letter.weight();
                 (Action::DeadLetter(ticket, dead_letter), weight)
             }
             DlqCommand::Conclude(id, conclusion) => (Action::Conclude(id, conclusion), Record::OVERHEAD),
             DlqCommand::TakeInventory => return Some(Action::TakeInventory),
+            DlqCommand::Step(step) => return Some(Action::Step(step)),
         };
         if let Some(transaction) = &mut self.sink_transaction {
             transaction.add(weight, now);

@@ -1,7 +1,6 @@
 //! The inputs and queries for [deferred](crate::dlq::deferral) rows, which can park very many keys.
 
 use super::Session;
-use crate::delivery::ledger::Item;
 use crate::dlq::ParkingKey;
 use crate::port::Ticket;
 
@@ -9,8 +8,8 @@ impl Session {
     /// Returns whether a record is the replay of a deferred row.
     #[must_use]
     pub fn is_probe(&self, ticket: Ticket) -> bool {
-        let replay = self.dispatcher.ledger.item(ticket).and_then(Item::replay_id);
-        replay.is_some_and(|id| self.dispatcher.dlq.is_probe(id))
+        let Some(item) = self.dispatcher.ledger.item(ticket) else { return false };
+        item.queued().is_some() || item.replay_id().is_some_and(|id| self.dispatcher.dlq.is_probe(id))
     }
 
     /// Call this at an [`Action::TakeInventory`](super::Action::TakeInventory). If the store finds the

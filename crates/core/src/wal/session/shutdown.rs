@@ -45,12 +45,15 @@ impl Session {
         self.phase = Phase::Ending { cause, deadline };
         // An ending session no longer polls for marks, so rows must not wait for replays.
         self.dispatcher.dlq.cancel_all_unparking();
+        self.dispatcher.dlq.topics.stop();
+        self.dispatcher.dlq.undescribed_page = None;
     }
 
     /// Sends nothing more, because another instance may have the slot. A transactional sink needs no reset for that,
     /// because the other instance fences it.
     pub(super) fn stop_publishing(&mut self) {
         self.loss = Some(Loss::Slot);
+        self.dispatcher.dlq.topics.abandon();
         if self.sink_transaction.is_none() {
             self.dispatcher.withdraw_in_flight();
         }

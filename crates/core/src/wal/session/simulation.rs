@@ -12,6 +12,7 @@
 //! | [`shipped`] | adds what only walpost's own driver does: options, lookups of names, a schema registry |
 //! | [`broker`] | simulates the sink |
 //! | [`dlq_store`] | simulates the DLQ store and its operator, and checks each dead letter |
+//! | [`topic_queues`] | adds that store's topic queues, and pauses and limits topics |
 //! | [`oracle`] | checks what consumers read against what was committed |
 //! | [`model`], [`bisection`] | check the invariants of one session |
 //! | [`scenario`] | chooses a run's settings and fault rates, and counts what the run covered |
@@ -30,6 +31,7 @@ mod scenario;
 pub(in crate::wal) mod server;
 mod shipped;
 mod streaming;
+mod topic_queues;
 pub(in crate::wal) mod world;
 
 use std::any::Any;
@@ -54,6 +56,8 @@ const DEFERRING_SEEDS: u64 = 500_000_000;
 const SHIPPED_SEEDS: u64 = 250_000_000;
 /// From this offset on, templates build the topic and the key, so a dead letter parks its key in all topics.
 const TEMPLATE_SEEDS: u64 = 125_000_000;
+/// From this offset on, a relay that defers gives each waiting topic a queue.
+const QUEUE_SEEDS: u64 = 62_500_000;
 const DAY: Duration = Duration::from_secs(86_400);
 /// The number of transactions that a busy writer commits at a time.
 const BUSY_COMMITS: u64 = 4;
@@ -291,6 +295,7 @@ impl World {
         self.store.is_down = false;
         self.catalog.is_down = false;
         self.dlq.is_down = false;
+        self.restricts_topics = false;
         if let Some(shipped) = &mut self.shipped {
             shipped.stop_faults();
             // A session with a last position would never read the rest.
@@ -374,6 +379,7 @@ impl Violation {
 struct ShippedCoverage {
     shared: shipped::Coverage,
     unparked: u64,
+    queues: topic_queues::Coverage,
 }
 
 fn run(seed: u64, trace: Option<Vec<String>>) -> Result<(Coverage, ShippedCoverage), Violation> {
@@ -381,7 +387,7 @@ fn run(seed: u64, trace: Option<Vec<String>>) -> Result<(Coverage, ShippedCovera
     match catch_unwind(AssertUnwindSafe(|| world.run())) {
         Ok(()) => {
             let shared = world.shipped.map(|shipped| shipped.coverage).unwrap_or_default();
-            Ok((world.coverage, ShippedCoverage { shared, unparked: world.unparked }))
+            Ok((world.coverage, ShippedCoverage { shared, unparked: world.unparked, queues: world.dlq.queue_coverage }))
         }
         Err(panic) => Err(Violation::of(&*panic, world.trace)),
     }
@@ -414,6 +420,11 @@ fn invariants_hold_for_every_seed() {
                 seeds.extend(first + SHIPPED_SEEDS..first + SHIPPED_SEEDS + count / 4);
                 seeds.extend(first + TEMPLATE_SEEDS..first + TEMPLATE_SEEDS + count / 8);
             }
+            for first in [DEFERRING_SEEDS, ISOLATING_SEEDS + DEFERRING_SEEDS].map(|first| first + QUEUE_SEEDS) {
+                seeds.extend(first..first + count / 2);
+                seeds.extend(first + SHIPPED_SEEDS..first + SHIPPED_SEEDS + count / 8);
+                seeds.extend(first + TEMPLATE_SEEDS..first + TEMPLATE_SEEDS + count / 8);
+            }
             seeds
         }
     };
@@ -427,6 +438,7 @@ fn invariants_hold_for_every_seed() {
                 total.add(coverage);
                 shipped.shared.add(of_shipped.shared);
                 shipped.unparked += of_shipped.unparked;
+                shipped.queues.add(of_shipped.queues);
             }
             Err(Violation { message, trace }) => {
                 let shown = trace[trace.len().saturating_sub(TRACE_LINES)..].join("\n");
@@ -435,6 +447,7 @@ fn invariants_hold_for_every_seed() {
         }
     }
     println!("{total:?} {shipped:?}");
-    let is_complete = total.is_complete() && shipped.shared.is_complete() && shipped.unparked > 0;
+    let is_complete =
+        total.is_complete() && shipped.shared.is_complete() && shipped.unparked > 0 && shipped.queues.is_complete();
     assert!(runs < 500 || is_complete, "the simulation no longer covers every case: {total:?} {shipped:?}");
 }

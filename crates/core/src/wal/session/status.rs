@@ -5,10 +5,11 @@ use std::time::Duration;
 use super::{Cause, Counters, Phase, Session};
 use crate::delivery::breaker::Breaker;
 use crate::delivery::dlq_tracker::Counts;
-use crate::delivery::ledger::{Item, Load, Origin};
+use crate::delivery::ledger::{Item, Load};
 use crate::diagnostics::failure::{Class, Failure};
 use crate::diagnostics::label::EventLabel;
 use crate::dlq;
+use crate::dlq::deferral::Deferred;
 use crate::port::Ticket;
 use crate::protocol::lsn::Lsn;
 use crate::time::{Moment, Timestamp};
@@ -29,6 +30,8 @@ pub struct View {
     pub pending: Load,
     /// The number of records in flight.
     pub in_flight: usize,
+    /// The number of rows that were read of a transaction whose end has not arrived.
+    pub rows_in_open_transaction: u64,
     /// The commit time of the oldest received transaction that is not fully settled.
     pub oldest_unsettled: Option<Timestamp>,
     /// The commit time of the last settled transaction, if known.
@@ -61,6 +64,10 @@ impl Session {
             confirmed: self.confirmed(),
             pending: self.pending(),
             in_flight: ledger.in_flight(),
+            rows_in_open_transaction: self
+                .open_commit()
+                .and(self.decoder.next_identity())
+                .map_or(0, |next| next.ordinal),
             oldest_unsettled: ledger.oldest_commit_time().or_else(|| self.decoder.open_commit_time()),
             last_settled: ledger.watermark().commit_time,
             counters: self.counters(),
@@ -160,6 +167,14 @@ impl Session {
         self.dispatcher.dlq.open_count()
     }
 
+    /// Returns how many of the open dead letters only wait for the rate limit of their topic.
+    #[must_use]
+    pub fn rate_limited_rows(&self) -> u64 {
+        let queues = self.dispatcher.dlq.topics.iter().map(|(_, queue)| queue);
+        let limited = queues.filter(|queue| matches!(**queue.reason(), Deferred::Behind { is_limited: true, .. }));
+        limited.map(|queue| queue.rows().max(1)).sum()
+    }
+
     /// Returns how many of the open dead letters have failed, and are neither parked nor deferred.
     #[must_use]
     pub fn failed_dead_letters(&self) -> u64 {
@@ -196,14 +211,14 @@ impl Session {
         let Some(Item { identity, made, origin }) = self.dispatcher.ledger.item(ticket) else {
             return EventLabel::default();
         };
-        let of_row = match origin {
-            Origin::Log(row) => EventLabel::of_dead_letter(&self.dispatcher.dlq.fields.dead_letter(
+        let of_row = match origin.row() {
+            Some(row) => EventLabel::of_dead_letter(&self.dispatcher.dlq.fields.dead_letter(
                 row,
                 *identity,
                 dlq::Cause::Parked,
                 None,
             )),
-            Origin::Replay(_) => EventLabel::default(),
+            None => EventLabel::default(),
         };
         of_row.or(made.as_ref().ok())
     }

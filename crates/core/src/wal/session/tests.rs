@@ -203,6 +203,7 @@ impl Driver {
             Action::Confirm(StatusUpdate { confirmed, reply_requested: false }) => Polled::Confirm(confirmed.get()),
             Action::Confirm(StatusUpdate { confirmed, reply_requested: true }) => Polled::RequestReply(confirmed.get()),
             Action::LookUpName(_) | Action::ReportRename(_) => unreachable!("these sessions follow no renames"),
+            Action::Separate(..) | Action::Step(_) => unreachable!("these sessions have no topic queues"),
             Action::Notice(notice) => Polled::Notice(notice),
             Action::End(end) => Polled::End(end),
         })

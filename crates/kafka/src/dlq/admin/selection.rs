@@ -138,7 +138,8 @@ fn to_listed(candidate: Candidate<'_>, now: Timestamp) -> Listed {
 
 /// Returns whether a dead letter matches every condition in the filter.
 fn matches_filter(candidate: Candidate<'_>, filter: &Filter, now: Timestamp) -> bool {
-    let Filter { ids, outbox, topic, key, reason, causes, states, since, until, limit: _ } = filter;
+    let Filter { ids, outbox, topic, key, reason, causes, states, since, until, limit: _, is_by_key: _, event_id: _ } =
+        filter;
     let Details { table, topic: own_topic, .. } = candidate.details;
     let first_at = candidate.document.first_at;
     let is_at_or_after = |bound: &TimeBound| match bound {

@@ -1,17 +1,21 @@
 //! Computes totals over the open entries of a DLQ.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use tokio_postgres::Row;
 use walpost_core::dlq::counts::DlqCounts;
-use walpost_core::dlq::deferral::SEPARATOR;
+use walpost_core::dlq::deferral::{Deferred, SEPARATOR};
+use walpost_core::dlq::topic_queue::QueueSize;
 use walpost_core::rows::Name;
 
 use super::super::deferred::WaitingRows;
 use super::super::row::field;
-use super::super::statements::{HAS_FAILED, IS_DEFERRED, IS_OPEN};
+use super::super::statements::{HAS_FAILED, IS_DEFERRED, IS_OPEN, IS_ORDINARY};
+use super::super::store::topics;
 use super::Error;
 use crate::client::sql::Session;
+use crate::objects::RelayTable;
 
 /// Totals over a relay's open dead letters, which are those that have not been sent or dropped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -20,7 +24,7 @@ pub struct Summary {
     pub entries: i64,
     /// The entries that failed, as opposed to being parked or deferred. `dead_letter.flood_limit` limits this number.
     pub roots: i64,
-    /// The number of distinct keys.
+    /// The number of distinct keys, apart from those in topic queues.
     pub keys: i64,
     /// The size of the parked and deferred rows. `dead_letter.parked_bytes` limits this number.
     pub parked_bytes: i64,
@@ -47,18 +51,35 @@ pub struct Tally {
     pub counts: DlqCounts,
     /// The rows that leave without an operator, by route, oldest first.
     pub routes: Vec<WaitingRows>,
+    /// Some topics that are not waiting themselves, and their parked rows, if any row is deferred by key.
+    pub following_topics: Vec<(String, u64)>,
+    /// The size of the topic queues.
+    pub queued: QueueSize,
 }
 
 /// Like [`summary`], with the other counts of the same moment.
 pub async fn tally(session: &Session, relay: &str) -> Result<Tally, Error> {
-    match count(session, relay, "octet_length(insert_message)").await {
-        // An observer need not see the payloads, and then cannot measure them.
-        Err(_) if session.is_observer() => count(session, relay, "0").await,
-        counted => counted,
+    // An observer need not see the payloads, and then cannot measure them. Nor need it see which rows are queued.
+    for sight in [Sight::Rows, Sight::Queues] {
+        match count(session, relay, sight).await {
+            Err(_) if session.is_observer() => {}
+            counted => return counted,
+        }
     }
+    count(session, relay, Sight::States).await
 }
 
-async fn count(session: &Session, relay: &str, row_bytes: &str) -> Result<Tally, Error> {
+/// The columns that a role may read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sight {
+    Rows,
+    Queues,
+    States,
+}
+
+async fn count(session: &Session, relay: &str, sight: Sight) -> Result<Tally, Error> {
+    let row_bytes = if sight == Sight::Rows { "octet_length(insert_message)" } else { "0" };
+    let is_counted = if sight == Sight::States { IS_OPEN } else { IS_ORDINARY };
     let query = format!(
         "WITH queues AS (
              SELECT min(reason) FILTER (WHERE {IS_DEFERRED}) AS reason,
@@ -73,7 +94,7 @@ async fn count(session: &Session, relay: &str, row_bytes: &str) -> Result<Tally,
                     count(*) FILTER (WHERE NOT {HAS_FAILED} AND state = 'replay') AS marked_followers,
                     count(*) FILTER (WHERE state = 'drop') AS dropping,
                     coalesce(sum({row_bytes}) FILTER (WHERE NOT {HAS_FAILED}), 0) AS parked_bytes
-             FROM walpost.dead_letter WHERE relay = $1 AND {IS_OPEN}
+             FROM walpost.dead_letter WHERE relay = $1 AND {is_counted}
              GROUP BY coalesce(queue, int8send(id))
          )
          SELECT min(reason) AS reason, is_being_sent, extract(epoch FROM now() - min(first_at))::float8 AS age,
@@ -87,10 +108,62 @@ async fn count(session: &Session, relay: &str, row_bytes: &str) -> Result<Tally,
     for row in session.query(&query, &[&relay]).await? {
         tally.add(&row)?;
     }
+    if sight == Sight::States {
+        return Ok(tally);
+    }
+    if tally.routes.iter().any(|route| route.reason.is_some()) {
+        tally.following_topics = following_topics(session, relay).await?;
+    }
+    let has_counts = RelayTable::DeferredTopic.is_readable(session).await?;
+    for row in session.query(&topics::summary(has_counts), &[&relay]).await? {
+        tally.add_topic_queue(&row)?;
+    }
+    tally.routes.sort_by_key(|route| Reverse(route.age));
     Ok(tally)
 }
 
+/// Returns the topics with rows that are parked behind a deferred row of another topic.
+async fn following_topics(session: &Session, relay: &str) -> Result<Vec<(String, u64)>, Error> {
+    let query = format!(
+        "SELECT topic, count(*) AS rows
+         FROM (SELECT topic, cause, min(topic) FILTER (WHERE {IS_DEFERRED}) OVER (PARTITION BY queue) AS awaited
+               FROM walpost.dead_letter WHERE relay = $1 AND {IS_ORDINARY} AND queue IS NOT NULL) AS entries
+         WHERE cause = 'parked' AND topic <> awaited GROUP BY topic ORDER BY count(*) DESC LIMIT 20"
+    );
+    let rows = session.query(&query, &[&relay]).await?;
+    rows.iter().map(|row| Ok((field(row, "topic")?, field::<i64>(row, "rows")?.unsigned_abs()))).collect()
+}
+
 impl Tally {
+    /// Adds the queue of one topic. The rows that are deferred by key for that topic then share its reason.
+    fn add_topic_queue(&mut self, row: &Row) -> Result<(), Error> {
+        let dropping: i64 = field(row, "dropping")?;
+        let entries = field::<i64>(row, "rows")?.max(dropping).max(1);
+        let bytes = field::<i64>(row, "bytes")?.max(0);
+        let age = Duration::try_from_secs_f64(field(row, "age")?).unwrap_or_default();
+        let rows = (entries - dropping).unsigned_abs();
+        self.counts.add(Name::Deferred, rows);
+        self.counts.add(Name::Dropping, dropping.unsigned_abs());
+        self.queued.rows += entries.unsigned_abs();
+        self.queued.bytes += bytes.unsigned_abs();
+        self.summary.entries += entries;
+        self.summary.marked += dropping;
+        self.summary.parked_bytes += bytes;
+        self.summary.oldest = self.summary.oldest.max(Some(age));
+        let mut waiting = WaitingRows { reason: Some(field(row, "reason")?), rows, age };
+        let route_of = |rows: &WaitingRows| Some(Deferred::from_stored(rows.reason.as_deref()?)?.route().to_owned());
+        let route = route_of(&waiting);
+        if let Some(index) = self.routes.iter().position(|other| route_of(other) == route) {
+            let by_key = self.routes.swap_remove(index);
+            waiting.rows += by_key.rows;
+            waiting.age = waiting.age.max(by_key.age);
+        }
+        if waiting.rows > 0 {
+            self.routes.push(waiting);
+        }
+        Ok(())
+    }
+
     /// Adds the queues that wait for one route, those that are being sent, or all others.
     fn add(&mut self, row: &Row) -> Result<(), Error> {
         let number = |column: &'static str| field::<i64>(row, column);

@@ -8,7 +8,7 @@ use walpost_core::table::TableName;
 
 use super::{DlqTable, MAX_MARKED_BYTES};
 use crate::dlq::row::{self, field};
-use crate::dlq::statements::{self, IS_OPEN};
+use crate::dlq::statements::{self, IS_ORDINARY};
 use crate::dlq::{Error, text};
 
 const BATCH: usize = 500;
@@ -31,7 +31,7 @@ impl DlqTable {
         let query = format!(
             "SELECT outbox_schema, outbox_table, array_agg(id ORDER BY id) FILTER (WHERE cause = 'route') AS ids
              FROM walpost.dead_letter
-             WHERE relay = $1 AND {IS_OPEN}
+             WHERE relay = $1 AND {IS_ORDINARY}
                AND (starts_with(reason, $2) OR ($3 AND cause = 'parked' AND state = 'replay' AND topic IS NULL))
              GROUP BY outbox_schema, outbox_table"
         );
@@ -59,7 +59,7 @@ impl DlqTable {
         let relay = self.relay.clone();
         let query = format!(
             "SELECT DISTINCT queue, outbox_schema, outbox_table, route, key FROM walpost.dead_letter
-             WHERE (relay, outbox_schema, outbox_table) = ($1, $2, $3) AND {IS_OPEN}
+             WHERE (relay, outbox_schema, outbox_table) = ($1, $2, $3) AND {IS_ORDINARY}
                AND starts_with(reason, $4) IS NOT TRUE"
         );
         let mut adoption = Adoption::new(outbox);

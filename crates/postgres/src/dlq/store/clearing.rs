@@ -9,7 +9,7 @@ use walpost_core::dlq::Cause;
 use super::DlqTable;
 use crate::dlq::Error;
 use crate::dlq::row::field;
-use crate::dlq::statements::{Blocking, HAS_FAILED, IS_OPEN};
+use crate::dlq::statements::{Blocking, HAS_FAILED, IS_ORDINARY};
 
 /// The queues in which the last entry that left, apart from parked ones, had failed.
 pub(super) type FailedQueues = BTreeSet<Vec<u8>>;
@@ -25,7 +25,7 @@ impl DlqTable {
             "SELECT DISTINCT queue FROM walpost.dead_letter
              WHERE relay = $1 AND state IN ('sent', 'dropped') AND {HAS_FAILED} AND queue IS NOT NULL
                AND ended_at >= (SELECT min(first_at) FROM walpost.dead_letter
-                                WHERE relay = $1 AND {IS_OPEN} AND cause = 'parked')"
+                                WHERE relay = $1 AND {IS_ORDINARY} AND cause = 'parked')"
         );
         for row in self.execute(&[(&query, vec![&relay])]).await? {
             self.failed_queues.insert(field(&row, "queue")?);

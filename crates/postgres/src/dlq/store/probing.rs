@@ -9,7 +9,7 @@ use walpost_core::time::Moment;
 use super::{DlqTable, cause_for_probes};
 use crate::dlq::Error;
 use crate::dlq::row::field;
-use crate::dlq::statements::{Blocking, IS_DEFERRED, IS_OPEN};
+use crate::dlq::statements::{Blocking, IS_DEFERRED, IS_ORDINARY};
 
 impl DlqTable {
     /// Sets whether the relay defers rows, and whether its policy lets rows overtake a failed one.
@@ -33,7 +33,7 @@ impl DlqTable {
         let relay = self.relay.clone();
         let query = format!(
             "SELECT min(reason) AS reason, array_agg(id) AS ids FROM walpost.dead_letter
-             WHERE relay = $1 AND {IS_OPEN} AND {IS_DEFERRED} GROUP BY split_part(reason, '{SEPARATOR}', 1)"
+             WHERE relay = $1 AND {IS_ORDINARY} AND {IS_DEFERRED} GROUP BY split_part(reason, '{SEPARATOR}', 1)"
         );
         let routes = self.execute(&[(&query, vec![&relay])]).await?;
         // The session learns this only once, and must park the same rows as the store.
@@ -63,7 +63,8 @@ impl DlqTable {
         let query = format!(
             "SELECT due.id,
                     (SELECT queue IS NULL OR id = (SELECT id FROM {head} AS head) FROM walpost.dead_letter AS entry
-                     WHERE entry.id = due.id AND state NOT IN ('sent', 'dropped') AND {IS_DEFERRED}) AS is_head
+                     WHERE entry.id = due.id AND state NOT IN ('sent', 'dropped') AND attempts > 0
+                       AND {IS_DEFERRED}) AS is_head
              FROM unnest($2::bigint[]) AS due (id)"
         );
         for row in self.execute(&[(&query, vec![&relay, &due])]).await? {

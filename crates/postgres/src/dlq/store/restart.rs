@@ -9,7 +9,7 @@ use walpost_core::router::outbox::{self, Outbox};
 use super::DlqTable;
 use crate::dlq::Error;
 use crate::dlq::row::{self, COLUMNS, field};
-use crate::dlq::statements::{self, IS_OPEN, SYSTEM_IDENTIFIER};
+use crate::dlq::statements::{self, IS_ORDINARY, SYSTEM_IDENTIFIER};
 
 const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
@@ -34,7 +34,7 @@ impl DlqTable {
         let query = format!(
             "SELECT {COLUMNS} FROM walpost.dead_letter AS entry
              WHERE id = ANY (ARRAY(
-                 SELECT min(id) FROM walpost.dead_letter WHERE relay = $1 AND {IS_OPEN} AND queue IS NOT NULL
+                 SELECT min(id) FROM walpost.dead_letter WHERE relay = $1 AND {IS_ORDINARY} AND queue IS NOT NULL
                  GROUP BY outbox_schema, outbox_table HAVING bool_and(system_identifier = {SYSTEM_IDENTIFIER})
              )) AND octet_length(insert_message) <= $2"
         );

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use walpost_core::delivery::attempts::{RetryLimit, RetryLimits};
-use walpost_core::dlq::{Keep, OnBadRow, OnClosedRoute, Policy};
+use walpost_core::dlq::{Keep, OnBadRow, OnClosedRoute, Policy, topic_queue};
 
 use super::super::{DeadLetter, DlqStoreKind, Sink};
 use super::Conversion;
@@ -53,12 +53,16 @@ impl Conversion<'_> {
             raw::Keep::Row => Keep::Row,
             raw::Keep::Reference => Keep::Reference,
         };
-        let policy = Policy { on_bad_row, on_closed_route, flood_limit: flood_limit?, parked_bytes, keep };
+        let queue_bytes = (!section.parked_bytes.is_set()).then_some(topic_queue::DEFAULT_BYTES);
+        let mut values = file.destinations.iter().flat_map(|options| &options.values);
+        let addresses_by_key = values.any(|(_, property)| walpost_sink::uses_key(&property.name, &property.value));
+        let policy = Policy { on_bad_row, on_closed_route, flood_limit: flood_limit?, parked_bytes, queue_bytes, keep };
         (parked_bytes > 0).then_some(DeadLetter {
             store: store?,
             topic: topic?,
             policy,
             defers,
+            addresses_by_key,
             keep_ended: keep_ended?,
         })
     }

@@ -3,14 +3,16 @@
 use std::num::NonZeroU64;
 
 use walpost_core::delivery::throttle::RateLimit;
+use walpost_core::delivery::topic_queues::TopicLimits;
+use walpost_core::util::topic_name;
 
-use super::super::{Guard, Limits};
+use super::super::{Guard, Limits, Settings};
 use super::Conversion;
 use crate::config::field::Field;
 use crate::config::problems::{conflict, out_of_range};
 use crate::config::raw::poll::Mode;
 use crate::config::raw::{self, StoreKind};
-use crate::config::value::Size;
+use crate::config::value::{Property, Size};
 
 /// A healthy slot retains one or two WAL segments, so a lower maximum would drop it.
 const MIN_DROPPED_BYTES: u64 = 64 << 20;
@@ -39,6 +41,51 @@ impl Conversion<'_> {
             in_flight_bytes: within(bytes, rate.bytes)?,
             rate,
         })
+    }
+
+    pub(super) fn topic_limits(&mut self, limits: &raw::Limits) -> TopicLimits {
+        let mut valid = TopicLimits::default();
+        for Property { name, value, place, .. } in &limits.topics.value.0 {
+            let key = format!("limits.topics.{name:?}");
+            let start = name.strip_suffix('*').map_or(name.clone(), |prefix| format!("{prefix}x"));
+            match value.parse() {
+                _ if topic_name::broken_rule(&start).is_some() => {
+                    let reason = out_of_range("no topic can have this name")
+                        .hint("write a topic's whole name, or its start and a final *");
+                    self.findings.error(&key, *place, reason);
+                }
+                Ok(limit) => drop(valid.0.insert(name.clone(), limit)),
+                Err(_) => {
+                    let reason = out_of_range("the limit must be a whole number of events a second, and at least 1");
+                    self.findings.error(&key, *place, reason.hint("for no limit, remove the key"));
+                }
+            }
+        }
+        valid
+    }
+
+    /// Rejects a limit under which a topic's events could not wait alone, or that names no topic of this relay.
+    pub(super) fn reject_unusable_topic_limits(&mut self, file: &raw::File, settings: &Settings) {
+        let obstacle = if settings.is_polling {
+            Some("it needs WAL mode")
+        } else if !settings.dead_letter.defers {
+            Some("it needs dead_letter.on_closed_route = \"defer\"")
+        } else {
+            settings.orders_across_topics().then_some("it needs order_across_topics = false in each outbox")
+        };
+        for Property { name, place, .. } in &file.limits.topics.value.0 {
+            let key = format!("limits.topics.{name:?}");
+            if let Some(obstacle) = obstacle {
+                let reason =
+                    conflict(format!("the topic's events could not wait while the others flow, because {obstacle}"));
+                return self.findings.error(&key, *place, reason.hint("change that, or use limits.events_per_second"));
+            }
+            if !name.ends_with('*') && !settings.all_outboxes().iter().any(|outbox| outbox.router.may_publish_to(name))
+            {
+                let reason = conflict("the relay publishes to no such topic").hint("write the topic's whole name");
+                self.findings.error(&key, *place, reason);
+            }
+        }
     }
 
     pub(super) fn guard(&mut self, file: &raw::File) -> Option<Guard> {

@@ -55,16 +55,12 @@ impl OpenDeadLetters {
         open: &mut Option<AnyDlqAdmin>,
         settings: &Settings,
     ) -> Result<Self, SetupError> {
-        let found = Self::count(open, settings).await?;
         if !settings.dead_letter().is_used_table() {
-            return Ok(found);
+            return Self::count(open, settings).await;
         }
         // Deferred rows come and go between the queries, so they are ruled out both before and after a count.
         if let Some(deferred) = Self::deferred(sql, settings).await? {
             return Ok(deferred);
-        }
-        if found.count == 0 {
-            return Ok(found);
         }
         let found = Self::count(open, settings).await?;
         Ok(Self::deferred(sql, settings).await?.unwrap_or(found))
@@ -74,7 +70,9 @@ impl OpenDeadLetters {
     async fn deferred(sql: &sql::Session, settings: &Settings) -> Result<Option<Self>, SetupError> {
         let routes = tally(sql, settings.name()).await.map_err(|error| SetupError::Dlq(error.into()))?.routes;
         let marked = routes.iter().map(|route| route.rows).sum();
-        let deferred = routes.iter().find_map(|route| Deferred::from_stored(route.reason.as_deref()?));
+        let reasons = routes.iter().filter_map(|route| Deferred::from_stored(route.reason.as_deref()?));
+        // A closed topic says most about why they wait, and a paused one least.
+        let deferred = reasons.min_by_key(|reason| (reason.is_paused(), matches!(reason, Deferred::Behind { .. })));
         Ok((marked > 0).then(|| Self { marked, is_changing: true, deferred, ..Self::default() }))
     }
 
@@ -162,7 +160,7 @@ pub(super) async fn undecided_entries(
             entries.insert(entry.id, entry.event_id);
         }
     };
-    admin.visit(&Filter { until: until.map(TimeBound::At), ..with_states(&State::OPEN) }, add).await?;
+    admin.visit(&Filter { until: until.map(TimeBound::At), is_by_key: true, ..with_states(&State::OPEN) }, add).await?;
     entries.extend(admin.unreadable().iter().map(|entry| (entry.id, None)));
     Ok(entries)
 }

@@ -50,6 +50,8 @@ impl Supervisor {
         if will_stream {
             dlq_store.adopt(self.settings.all_outboxes()).await.map_err(|error| self.classify_dlq_error(error))?;
         }
+        let has_queues = self.settings.has_topic_queues();
+        dlq_store.open_topic_queues(has_queues).await.map_err(|error| self.classify_dlq_error(error))?;
         let inventory = dlq_store.inventory().await.map_err(|error| self.classify_dlq_error(error))?;
         Ok((Some(dlq_store), inventory))
     }

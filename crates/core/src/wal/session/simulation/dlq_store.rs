@@ -6,6 +6,7 @@ use super::oracle::{Defect, Event, Oracle};
 use super::server::{OTHER_ROUTES, TABLES, TOPICS};
 use crate::codes;
 use crate::dlq::deferral::Deferral;
+use crate::dlq::topic_queue::{Page, QueueStep};
 use crate::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, OnBadRow, OnClosedRoute, Parked, ParkingKey,
     Policy, Request,
@@ -18,7 +19,7 @@ use crate::util::random::Random;
 /// A DLQ store that checks each dead letter against the oracle.
 #[derive(Debug, Default, Clone)]
 pub(super) struct DlqStore {
-    entries: Vec<Entry>,
+    pub(super) entries: Vec<Entry>,
     /// The commands that are not answered yet.
     pub(super) commands: VecDeque<StoreCommand>,
     pub(super) is_down: bool,
@@ -26,6 +27,8 @@ pub(super) struct DlqStore {
     pub(super) is_table: bool,
     /// Whether the relay defers the rows of a closed route.
     pub(super) defers: bool,
+    pub(super) has_topic_queues: bool,
+    pub(super) queue_coverage: super::topic_queues::Coverage,
     /// The number of entries that earlier sessions have written.
     earlier_entries: usize,
 }
@@ -34,6 +37,8 @@ pub(super) struct DlqStore {
 #[derive(Debug, Clone)]
 pub(super) enum StoreCommand {
     DeadLetter(Ticket, Box<DeadLetter>),
+    Separate(Ticket, DeadLetterId, Box<DeadLetter>),
+    Step(QueueStep),
     Conclude(DeadLetterId, Conclusion),
     /// With keys, the store may only confirm that those are empty.
     Inventory(Option<Vec<ParkingKey>>),
@@ -43,26 +48,28 @@ pub(super) enum StoreCommand {
 #[derive(Debug)]
 pub(super) enum StoreAnswer {
     DeadLetter(Ticket, bool),
+    Separated(Ticket, bool),
+    Page(Page),
     Concluded(DeadLetterId),
     Inventory(Inventory),
     Unparked(Vec<ParkingKey>),
 }
 
 #[derive(Debug, Clone)]
-struct Entry {
-    dead_letter: DeadLetter,
-    event: usize,
-    mark: Option<Request>,
+pub(super) struct Entry {
+    pub(super) dead_letter: DeadLetter,
+    pub(super) event: usize,
+    pub(super) mark: Option<Request>,
     /// Whether an operator cleared the mark, which turns off automatic replay.
-    was_unmarked: bool,
+    pub(super) was_unmarked: bool,
     /// Whether an operator ever marked the dead letter for dropping, even if the mark has since changed.
     was_drop_requested: bool,
     /// Whether the dead letter was parked at first and then failed on replay. Such dead letters may exceed the flood
     /// limit.
     became_root: bool,
-    is_open: bool,
+    pub(super) is_open: bool,
     /// Whether it was sent, and then deleted because its row was queued again.
-    is_deleted: bool,
+    pub(super) is_deleted: bool,
     /// The number of simulated events at the time when the session first received an inventory in which this
     /// dead letter was closed. Until that time, the session may still park new rows behind it.
     seen_closed_at: Option<usize>,
@@ -79,6 +86,10 @@ impl DlqStore {
             StoreCommand::DeadLetter(ticket, dead_letter) => {
                 StoreAnswer::DeadLetter(ticket, self.dead_letter(*dead_letter, oracle))
             }
+            StoreCommand::Separate(ticket, id, dead_letter) => {
+                StoreAnswer::Separated(ticket, self.separate(id, *dead_letter, oracle))
+            }
+            StoreCommand::Step(step) => StoreAnswer::Page(self.step(&step, oracle)),
             StoreCommand::Conclude(id, conclusion) => {
                 self.conclude(id, &conclusion, oracle);
                 StoreAnswer::Concluded(id)
@@ -137,6 +148,8 @@ impl DlqStore {
         Deferral {
             is_configured: self.defers,
             is_active: self.defers,
+            has_topic_queues: self.has_topic_queues,
+            may_append: self.has_topic_queues,
             in_wal_order: tables.filter(|_| self.is_table && is_of_this_history).collect(),
             ..Deferral::default()
         }
@@ -157,6 +170,9 @@ impl DlqStore {
     pub(super) fn marked(&self, limit: usize, is_overtaking: bool) -> Vec<Marked> {
         let mut blocked = BTreeSet::new();
         let next = self.requests().filter(|(_, Entry { dead_letter, .. }, request)| {
+            if dead_letter.cause.is_queued() {
+                return true;
+            }
             let Some(key) = dead_letter.parking_key.as_ref().filter(|_| !is_overtaking) else { return true };
             if request.is_none() {
                 blocked.insert(key);
@@ -176,6 +192,9 @@ impl DlqStore {
         let mut open_keys = BTreeSet::new();
         let open = self.entries.iter().enumerate().filter(|(_, entry)| entry.is_open);
         open.map(move |(index, entry)| {
+            if entry.queue().is_some() {
+                return (index, entry, entry.mark.filter(|mark| *mark == Request::Drop));
+            }
             let key = entry.dead_letter.parking_key.as_ref();
             let is_automatic = entry.replays_automatically() && !waiting.contains(&key);
             let is_probe = entry.dead_letter.cause.is_deferred() && !open_keys.contains(&key);
@@ -216,7 +235,9 @@ impl DlqStore {
         for entry in self.entries.iter_mut().filter(|entry| entry.is_open) {
             oracle.events[entry.event].is_bad = false;
         }
-        let needs_operator = |entry: &Entry| !entry.replays_automatically() && !entry.dead_letter.cause.is_deferred();
+        let needs_operator = |entry: &Entry| {
+            !entry.replays_automatically() && !entry.dead_letter.cause.is_deferred() && entry.queue().is_none()
+        };
         for entry in self.entries.iter_mut().filter(|entry| entry.is_open && needs_operator(entry)) {
             let is_unroutable = oracle.events[entry.event].defect == Some(Defect::Route);
             entry.mark.get_or_insert(if is_unroutable { Request::Drop } else { Request::Replay });
@@ -225,7 +246,7 @@ impl DlqStore {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.open().next().is_none()
+        self.entries.iter().all(|entry| !entry.is_open)
     }
 
     pub(super) fn check(&self, policy: &Policy) {
@@ -269,8 +290,9 @@ impl DlqStore {
         self.entries[usize::try_from(id.0).unwrap()].is_open
     }
 
+    /// Returns the open entries that are not in a topic's queue.
     fn open(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().filter(|entry| entry.is_open)
+        self.entries.iter().filter(|entry| entry.is_open && entry.queue().is_none())
     }
 
     fn roots(&self) -> u64 {
@@ -365,8 +387,9 @@ impl DlqStore {
                     return;
                 }
                 let problem = cause.problem().expect("a returned dead letter has a problem");
-                let is_out_of_turn = problem.code == codes::DLQ_WOULD_OVERTAKE
-                    && entry.dead_letter.parking_key.as_ref().is_some_and(|key| key.route.is_none());
+                let is_unroutable = entry.dead_letter.parking_key.as_ref().is_some_and(|key| key.route.is_none());
+                let is_out_of_turn =
+                    problem.code == codes::DLQ_WOULD_OVERTAKE && (is_unroutable || self.has_topic_queues);
                 let may_fail = is_out_of_turn || !is_good(entry.event, oracle);
                 assert!(may_fail, "the replay of good event {} was returned", entry.event);
                 if !entry.dead_letter.cause.is_root() {
@@ -386,7 +409,7 @@ impl Entry {
     }
 }
 
-fn id_of(index: usize) -> DeadLetterId {
+pub(super) fn id_of(index: usize) -> DeadLetterId {
     DeadLetterId(i64::try_from(index).unwrap())
 }
 
@@ -410,11 +433,11 @@ fn check_order(number: usize, oracle: &Oracle) {
 
 /// Checks that the stated cause really applies to the event, so that no good row is dead-lettered together with a bad
 /// one.
-fn check_cause(cause: &Cause, number: usize, oracle: &Oracle) {
+pub(super) fn check_cause(cause: &Cause, number: usize, oracle: &Oracle) {
     let event = &oracle.events[number];
     match cause {
         Cause::Row(_) => assert!(event.was_bad || event.defect.is_some(), "event {number} is not a bad row"),
-        Cause::Route(_) | Cause::Deferred(_) => {
+        Cause::Route(_) | Cause::Deferred(_) | Cause::Queued(_) => {
             assert!(oracle.were_closed[event.topic], "the route of event {number} was never closed");
         }
         Cause::Parked => {}

@@ -408,6 +408,7 @@ impl World {
                     }
                 }
                 Some(Action::TakeInventory) => panic!("exactly-once mode needs no inventory"),
+                Some(Action::Separate(..) | Action::Step(_)) => panic!("exactly-once mode has no topic queues"),
                 Some(Action::ResetSink) => panic!("the sink must be reset only between sessions"),
                 Some(Action::Checkpoint(_)) => panic!("a checkpoint was written outside a commit"),
                 Some(Action::Commit(progress)) => self.commit(progress),

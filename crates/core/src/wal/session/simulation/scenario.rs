@@ -133,6 +133,7 @@ pub(super) fn random_settings(random: &mut Random) -> Settings {
             on_closed_route: random.pick(&[OnClosedRoute::Hold, OnClosedRoute::DeadLetter]),
             flood_limit: random.pick(&[1, 1, 2, 5, 100]),
             parked_bytes: random.pick(&[150, 1000, 1 << 20]),
+            queue_bytes: None,
         },
         ..Settings::default()
     }

@@ -11,7 +11,7 @@ use super::oracle::{Defect, KEY_PREFIX, Oracle};
 use super::scenario::{Coverage, Rates, random_settings, retry_limits};
 use super::server::{OTHER_ROUTES, Server, Stream, TABLES, TOPICS};
 use super::shipped::{Registry, Shipped};
-use super::{DEFERRING_SEEDS, ISOLATING_SEEDS, SHIPPED_SEEDS, TEMPLATE_SEEDS};
+use super::{DEFERRING_SEEDS, ISOLATING_SEEDS, QUEUE_SEEDS, SHIPPED_SEEDS, TEMPLATE_SEEDS, topic_queues};
 use crate::codes;
 use crate::delivery::attempts::RetryLimits;
 use crate::diagnostics::failure::Class;
@@ -46,6 +46,8 @@ pub(super) struct World {
     pub(super) dlq_failed_at: Option<Moment>,
     /// Whether the configuration accepts rows that lack a column. Takes effect with the next session.
     pub(super) is_config_fixed: bool,
+    /// Whether sessions may have paused or limited topics.
+    pub(super) restricts_topics: bool,
     pub(super) settings: Settings,
     pub(super) session: Session,
     first_start: Start,
@@ -104,6 +106,11 @@ impl World {
         let mut world = Self::of(random, settings, rates, trace);
         world.dlq.defers = defers;
         world.dlq.is_table = defers || seed.is_multiple_of(2);
+        world.dlq.has_topic_queues = defers && seed % TEMPLATE_SEEDS >= QUEUE_SEEDS;
+        world.restricts_topics = world.dlq.has_topic_queues && seed.is_multiple_of(2);
+        if world.dlq.has_topic_queues && !seed.is_multiple_of(3) {
+            world.settings.dlq_policy.queue_bytes = Some(if seed % 3 == 1 { 5000 } else { 1 << 30 });
+        }
         world.broker.isolates_keys = seed >= ISOLATING_SEEDS;
         world.shipped = (seed % DEFERRING_SEEDS >= SHIPPED_SEEDS).then(|| Shipped::new(seed));
         world.oracle.has_templates = world.shipped.is_none() && seed % SHIPPED_SEEDS >= TEMPLATE_SEEDS;
@@ -115,6 +122,10 @@ impl World {
     fn new_session(&mut self, retry_limits: RetryLimits, mut start: Start) -> Session {
         let mut settings = Settings { retry_limits, isolates_keys: self.broker.isolates_keys, ..self.settings.clone() };
         start.deferral = self.dlq.deferral(&self.oracle);
+        start.deferral.queues = self.dlq.stored_queues(&mut self.oracle);
+        if self.restricts_topics {
+            topic_queues::restrict_topics(&mut settings, &mut self.oracle, &mut self.random);
+        }
         let Some(shipped) = &mut self.shipped else {
             let outboxes = if self.oracle.has_templates { with_templates } else { configured };
             return Session::new(settings, outboxes(self.is_config_fixed), start, self.now);
@@ -149,6 +160,7 @@ impl World {
             dlq: DlqStore::default(),
             dlq_failed_at: None,
             is_config_fixed: false,
+            restricts_topics: false,
             settings,
             session,
             first_start: start,
@@ -203,6 +215,14 @@ impl World {
                     let event = dlq_store::event_of(&dead_letter);
                     note!(self, "dead-letter {ticket:?}, event {event}: {:?}", dead_letter.cause);
                     self.submit(StoreCommand::DeadLetter(ticket, dead_letter));
+                }
+                Some(Action::Separate(ticket, id, dead_letter)) => {
+                    note!(self, "separate {ticket:?}, {id:?}: {:?}", dead_letter.cause);
+                    self.submit(StoreCommand::Separate(ticket, id, dead_letter));
+                }
+                Some(Action::Step(step)) => {
+                    note!(self, "{step:?}");
+                    self.submit(StoreCommand::Step(step));
                 }
                 Some(Action::Conclude(id, conclusion)) => {
                     note!(self, "conclude {id:?}: {conclusion:?}");
@@ -313,8 +333,17 @@ impl World {
         }
         for _ in 0..self.random.between(1, 6) {
             let Some(answer) = self.dlq.perform(&mut self.oracle) else { return };
-            note!(self, "the DLQ store answers {answer:?}");
+            match &answer {
+                StoreAnswer::Page(page) => {
+                    let rows =
+                        || page.entries.iter().map(|row| (row.id.0, dlq_store::event_of(&row.letter), row.request));
+                    note!(self, "the DLQ store answers {:?}, last: {}", Vec::from_iter(rows()), page.is_last);
+                }
+                other => note!(self, "the DLQ store answers {other:?}"),
+            }
             match answer {
+                StoreAnswer::Separated(ticket, was_queued) => self.session.dead_lettered(ticket, was_queued),
+                StoreAnswer::Page(page) => self.session.stepped(page, self.now),
                 StoreAnswer::DeadLetter(ticket, is_new) => {
                     self.model.dead_lettered();
                     self.session.dead_lettered(ticket, is_new);
