@@ -8,6 +8,7 @@ pub(super) mod latency;
 use super::measurements::WaitingTopic;
 use super::status::StreamSnapshot;
 use std::sync::Arc;
+use std::time::Duration;
 use walpost_postgres::own_records::pause::Pauses;
 
 pub(crate) use catalogue::METRICS;

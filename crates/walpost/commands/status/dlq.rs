@@ -69,7 +69,7 @@ mod tests {
             "exists": true, "letters": 5, "roots": 2, "keys": 2, "parked_bytes": 1536, "marked": 3,
             "oldest_seconds": 7300
         });
-        let open = |summary, counts| DlqStatus::Open(Tally { summary, counts, routes: Vec::new() });
+        let open = |summary, counts| DlqStatus::Open(Tally { summary, counts, ..Tally::default() });
         let none = DlqCounts::default();
         for (status, text, json) in [
             (open(SUMMARY, DlqCounts { failed: 2, parked: 2, deferred: 1, ..none }), line, object),

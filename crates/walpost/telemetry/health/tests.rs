@@ -40,6 +40,7 @@ fn view() -> View {
         checkpointed: position,
         confirmed: position,
         pending: Load::default(),
+        rows_in_open_transaction: 0,
         in_flight: 0,
         oldest_unsettled: None,
         last_settled: None,

@@ -41,6 +41,7 @@ fn about() -> About {
 fn full_snapshot() -> Snapshot {
     let mut snapshot = SharedStatus::new(Clock::start()).read();
     let view = View {
+        rows_in_open_transaction: 0,
         received: Lsn::new(4000),
         watermark: Lsn::new(3000),
         checkpointed: Lsn::new(2000),

@@ -176,7 +176,9 @@ impl World {
     /// Commits more good rows whenever the relay has caught up, so that it never becomes idle.
     fn keep_busy(&mut self) {
         let has_read_all = self.stream.as_ref().is_some_and(|stream| stream.has_read_all(&self.server));
-        for _ in 0..if has_read_all { BUSY_COMMITS } else { 0 } {
+        // A topic's queue does not slow the stream, so it ends only if the writer is slower than the sink.
+        let commits = if self.dlq.has_queued_rows() { u64::from(self.random.one_in(12)) } else { BUSY_COMMITS };
+        for _ in 0..if has_read_all { commits } else { 0 } {
             self.server.commit(&mut self.random, &mut self.oracle, BadRates::NONE);
         }
     }

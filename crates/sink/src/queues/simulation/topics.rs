@@ -118,7 +118,7 @@ fn stuck_topic_gives_its_records_back_once_it_is_in_the_way() {
         longest_wait(&mut world, 4);
         assert_eq!(world.given_back.len() as u64, if is_given_back_early { records } else { 0 });
         longest_wait(&mut world, 30);
-        assert_eq!((world.given_back.len() as u64, world.queues.held), (records, 1));
+        assert_eq!((world.given_back.len() as u64, world.queues.held), (records, 0));
     }
 }
 

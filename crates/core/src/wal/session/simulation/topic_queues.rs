@@ -55,6 +55,10 @@ impl Entry {
 }
 
 impl DlqStore {
+    pub(super) fn has_queued_rows(&self) -> bool {
+        self.entries.iter().any(|entry| entry.queue().is_some())
+    }
+
     /// Returns the queues for a new session. That session may send each of their rows again.
     pub(super) fn stored_queues(&mut self, oracle: &mut Oracle) -> Vec<StoredQueue> {
         let mut queues: BTreeMap<Arc<str>, StoredQueue> = BTreeMap::new();
