@@ -279,7 +279,18 @@ fn a_later_migration_fails_no_commit() {
 fn the_trigger_is_omitted_and_the_first_start_refused_where_its_update_is_unsafe() {
     const AUDIT: &str = "CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'";
     let trigger = |event| format!("; {AUDIT}; CREATE TRIGGER audit AFTER {event} ON outbox EXECUTE FUNCTION audit()");
+    let before = |statement| {
+        format!(
+            "; CREATE FUNCTION guard() RETURNS trigger LANGUAGE plpgsql AS
+                 'BEGIN IF NEW.id IS NULL THEN {statement}; END IF; RETURN NEW; END'
+                 SET search_path = pg_catalog;
+             CREATE TRIGGER guard BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION guard()"
+        )
+    };
     for (definition, reason) in [
+        (before("RAISE ''immutable''"), Some("the trigger guard")),
+        (before("RETURN NULL"), Some("the trigger guard")),
+        (before("RAISE NOTICE ''changed''"), None),
         (trigger("UPDATE"), Some("the trigger audit")),
         (trigger("UPDATE OF payload OR INSERT"), None),
         ("; CREATE RULE audit AS ON UPDATE TO outbox DO ALSO NOTIFY audit".to_owned(), Some("the rule audit")),

@@ -32,6 +32,24 @@ fn other_topics_need_a_confirmation_whether_or_not_the_relay_is_running() {
 }
 
 #[test]
+fn another_route_column_needs_a_confirmation_but_a_renamed_one_does_not() {
+    let mut rig = Rig::empty("move_route_column");
+    rig.sql(
+        "CREATE TABLE events (id serial PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload text)",
+    );
+    let base = rig.config.clone();
+    let file = |column: &str| base.clone().outbox("public.events", &[("route.by.field", column)]);
+    rig.configure(|_| file("aggregatetype"));
+    rig.init();
+    call(&rig, "run --drain").assert_success();
+    rig.configure(|_| file("type"));
+    call(&rig, "run --drain").assert_said(4, &[&format!("{UNCONFIRMED} … \"type\" would choose the topics")]);
+    rig.sql("ALTER TABLE events RENAME aggregatetype TO kind");
+    rig.configure(|_| file("kind"));
+    call(&rig, "run --drain").assert_success();
+}
+
+#[test]
 fn correcting_a_topic_that_does_not_exist_and_widening_a_filter_need_none() {
     let mut rig = Rig::empty("move_typo");
     rig.sql("CREATE TABLE events (id serial PRIMARY KEY, aggregatetype text, aggregateid text, payload text)");

@@ -34,6 +34,7 @@ fn only_a_change_of_a_published_value_in_the_inserting_transaction_fails() {
             (format!("{INSERT}; UPDATE outbox SET payload = payload; {COMPLETE}"), true),
             (format!("{INSERT}; UPDATE outbox SET payload = ' 1 ', type = 'Unpublished'"), false),
             (format!("{CORRECT}; {INSERT}; {CORRECT}; {CORRECT}"), false),
+            (format!("ALTER TABLE outbox ALTER type TYPE varchar(100); {CORRECT}; {CORRECT}"), false),
             (
                 format!(
                     "ALTER TABLE outbox RENAME payload TO body; {}; UPDATE outbox SET body = '2'",
@@ -51,6 +52,21 @@ fn only_a_change_of_a_published_value_in_the_inserting_transaction_fails() {
         call(&rig, "remove --accept-loss --yes").assert_success();
         assert_eq!(rig.value(TRIGGERS), "0");
     }
+}
+
+#[test]
+fn check_reports_a_trigger_that_no_longer_protects_the_table() {
+    let mut rig = printing("update_stale");
+    call(&rig, "init --with-outbox").assert_success();
+    rig.sql("ALTER TABLE outbox DISABLE TRIGGER walpost_updated");
+    call(&rig, "check").assert_said(0, &[&format!("{UPDATED} … no longer fits")]);
+    rig.init();
+    assert!(!call(&rig, "check").output.says(UPDATED));
+    rig.sql("ALTER TABLE outbox RENAME payload TO body");
+    rig.configure(|config| config.outbox_key("payload_column", "'body'"));
+    call(&rig, "check").assert_said(0, &[&format!("{UPDATED} … no longer fits")]);
+    rig.init();
+    assert!(!call(&rig, "check").output.says(UPDATED));
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! - Inserts pay nothing. An update in a later transaction passes, and so does one that leaves the published values equal.
 //! - `xmin` does not show whether the transaction has inserted a row or has updated it before. So the function lists the
 //!   older rows that it has seen, in a setting. After a few hundred, it lets the transaction do anything.
+//! - A rewrite of the table gives every row the `xmin` of the table's own row in `pg_class`. Such rows pass too.
 //! - It follows the rules of [poll mode's triggers](crate::poll::triggers). It names the columns only as text, so a
 //!   renamed one is no longer compared, and fails nothing.
 
@@ -44,6 +45,13 @@ impl Installed {
         );
         let Some(row) = session.query(&query, &[]).await?.pop() else { return Ok(None) };
         Ok(Some(Self { is_effective: field(&row, "is_effective")?, body: field(&row, "prosrc")? }))
+    }
+
+    /// Returns whether it is effective, and compares at least the columns that this outbox publishes.
+    #[must_use]
+    pub fn protects(&self, outbox: &Outbox) -> bool {
+        let is_compared = |column: &&str| self.body.contains(&quote_literal(column));
+        self.is_effective && outbox.router.required_columns().iter().all(is_compared)
     }
 
     /// Returns whether it compares the columns that this outbox publishes. A migration tool may have changed its white

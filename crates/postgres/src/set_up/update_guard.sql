@@ -1,6 +1,6 @@
 
 DECLARE walpost_older text := current_setting('{setting}', true); walpost_xid int8; BEGIN
-    PERFORM FROM pg_class WHERE oid = TG_RELID AND pg_has_role(relowner, current_user, 'USAGE');
+    PERFORM FROM pg_class WHERE oid = TG_RELID AND xmin <> OLD.xmin AND pg_has_role(relowner, current_user, 'USAGE');
     IF NOT FOUND OR walpost_older = 'many' THEN RETURN NULL; END IF;
     walpost_xid := pg_current_xact_id()::text;
     walpost_xid := walpost_xid + (OLD.xmin::text::int8 - walpost_xid)::bit(32)::int4;

@@ -95,6 +95,9 @@ fn undecided_columns(settings: &Settings, table: &TableName, shape: &Table, colu
         }
         hint = hint.also(wait);
     }
+    if !columns.iter().all(|name| is_time(&name)) {
+        hint = hint.also("walpost cannot cancel a row by such a column, so the application must delete that row");
+    }
     Finding::error(codes::COLUMN_UNDECIDED, Subject::outbox(table), message, hint)
 }
 

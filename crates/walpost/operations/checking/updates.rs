@@ -73,7 +73,18 @@ pub(crate) async fn record(sql: &sql::Session, settings: &Settings) -> Result<()
 pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let (_, windows) = read(sql, settings).await?;
     let mut findings = Vec::new();
-    for Outbox { table, router } in settings.outboxes().iter() {
+    for outbox in settings.outboxes().iter() {
+        let Outbox { table, router } = outbox;
+        if router.mapping().refuses_early_updates != Some(false)
+            && settings.pattern_of(table).is_none()
+            && update_guard::Installed::read(sql, table).await?.is_some_and(|guard| !guard.protects(outbox))
+        {
+            let message = "the trigger walpost_updated is disabled, or no longer fits the table's owner or columns, so an \
+                           event that changes before its commit is published with its first values";
+            let hint = Hint::as_owner("init");
+            findings.push(Finding::warning(codes::OUTBOX_UPDATED, Subject::outbox(table), message, hint));
+            continue;
+        }
         let is_updated = windows.get(&table.to_string()).is_some_and(|window| window.is_updated);
         let wants_guard = router.mapping().refuses_early_updates == Some(true) && settings.pattern_of(table).is_none();
         if !(is_updated || wants_guard) || is_guarded(sql, table).await? {

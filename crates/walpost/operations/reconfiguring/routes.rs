@@ -52,13 +52,31 @@ pub(super) async fn change(sql: &sql::Session, settings: &Settings) -> Result<Op
         if let Some(topic) = abandoned_topic(sql, settings, old, new).await? {
             losses.push(format!("the topic {topic:?} would no longer get its events"));
         }
+        if has_other_route_column(sql, old, new).await? {
+            let [old, new] = [old, new].map(|outbox| &outbox.router.mapping().route_column);
+            losses.push(format!("{new:?} would choose the topics instead of {old:?}"));
+        }
     }
     let Some(loss) = losses.first() else { return Ok(None) };
     let message = format!("this configuration differs from the last start of {}, and {loss}", source(settings));
-    let alternative = "a second relay needs WAL mode and its own source.slot";
+    let alternative = if settings.is_polling() {
+        "a second relay needs WAL mode and its own source.slot"
+    } else {
+        "a second relay needs its own source.slot"
+    };
     let finding = Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "outbox", message, alternative);
     let name = change::name("topics", &(Profile::of(&before).to_json() + &Profile::of(&now).to_json()));
     Ok(Some(Change::new(name, finding, "to make this change")))
+}
+
+/// Returns whether another column would choose the topics. A renamed column is still the same one.
+async fn has_other_route_column(sql: &sql::Session, old: &Outbox, new: &Outbox) -> Result<bool, PostgresError> {
+    let column = &old.router.mapping().route_column;
+    if *column == new.router.mapping().route_column || old.router.only_topic().is_some() {
+        return Ok(false);
+    }
+    let Some(shape) = inspect::table_shape(sql, &old.table).await? else { return Ok(false) };
+    Ok(old.router.required_columns().iter().all(|name| shape.columns.iter().any(|column| column.name == *name)))
 }
 
 /// Returns a topic that may have accepted events, and would get no more of some route.

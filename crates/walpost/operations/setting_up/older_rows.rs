@@ -114,7 +114,13 @@ pub(crate) async fn finding(sql: &sql::Session, settings: &Settings) -> Result<O
 pub(crate) async fn decide(sql: &sql::Session, settings: &Settings, choice: Choice) -> Result<Vec<String>, SetupError> {
     let Comparison { mut answers, undecided, .. } = compare(sql, settings).await?;
     let mut lines = if choice == Choice::Leave { take_back_requests(sql, settings).await? } else { Vec::new() };
-    let Some(summary) = tables::summary(&undecided) else { return Ok(lines) };
+    let Some(summary) = tables::summary(&undecided) else {
+        if choice == Choice::Send && answers.values().any(|answer| *answer == Answer::Decided) {
+            let line = "--older-rows was answered before. If that answer was leave, only a backfill sends those rows";
+            lines.push(line.to_owned());
+        }
+        return Ok(lines);
+    };
     let (operation, own_lines) = match choice {
         Choice::Send => {
             for table in &undecided {

@@ -10,7 +10,8 @@ use crate::poll::sql::with_partitions;
 /// Returns the reason why an update of a new row's ID could fail the application's commit, or have side effects.
 ///
 /// The usual trigger for `updated_at` is no such reason, because each of the relay's marks fires it too. Its function
-/// runs as the table's owner here, so it must belong to a role that has those privileges anyway.
+/// runs as the table's owner here, so it must belong to a role that has those privileges anyway. It must also have no
+/// statement that rejects or skips an update.
 pub(super) fn of_update(table: &TableName, id: &str) -> String {
     // Bit 16 of tgtype stands for UPDATE, and so does the type 2 of a rule.
     format!(
@@ -22,7 +23,9 @@ pub(super) fn of_update(table: &TableName, id: &str) -> String {
     WHERE tgrelid IN ({tables}) AND tgtype & 16 = 16 AND tgenabled IN ('O', 'A') AND NOT tgisinternal
         AND tgname NOT IN ('walpost_watch', 'walpost_updated')
         AND NOT ({BEFORE_EACH_UPDATE}
-            AND EXISTS (SELECT FROM outbox, pg_proc WHERE pg_proc.oid = tgfoid AND pg_has_role(proowner, owner, 'USAGE')))
+            AND EXISTS (SELECT FROM outbox, pg_proc WHERE pg_proc.oid = tgfoid AND pg_has_role(proowner, owner, 'USAGE')
+                AND regexp_replace(regexp_replace(lower(prosrc), '[^a-z0-9_]+', ' ', 'g'),
+                    'raise (debug|log|info|notice|warning) ', '', 'g') !~ ' (raise|assert|return null) '))
         AND (cardinality(tgattr::int2[]) = 0
             OR EXISTS (SELECT FROM id WHERE attrelid = tgrelid AND attnum = ANY (tgattr)))
     UNION ALL

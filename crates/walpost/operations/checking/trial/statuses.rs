@@ -29,8 +29,8 @@ const FIRST_ROWS: usize = 1000;
 
 fn unlisted_hint() -> Hint {
     Hint::new(
-        "if they must not be published, set poll.ignored_statuses; otherwise list the table's values under \
-         [poll.statuses], and run: ",
+        "if they must not be published, set poll.ignored_statuses; otherwise update them to the pending status, or \
+         list the table's values under [poll.statuses] and run: ",
     )
     .walpost("init")
 }
