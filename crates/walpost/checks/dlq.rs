@@ -132,7 +132,7 @@ fn size_finding(tally: &Tally, policy: &Policy) -> Option<Finding> {
     };
     let (used, limit) = usages.into_iter().find(|(used, limit)| *used > limit / 2)?;
     let message = format!("waiting events take {}, and all topics stop at {}", HumanBytes(used), HumanBytes(limit));
-    let hint = "let those events go out, drop them, or raise dead_letter.parked_bytes";
+    let hint = "let those events go out, drop them, or set dead_letter.parked_bytes above that limit";
     Some(Finding::warning(codes::DLQ_PARKED_LIMIT, "dead_letter", message, hint))
 }
 

@@ -98,7 +98,8 @@ section! {
         /// The maximum total size of the parked and deferred rows. At the limit, the relay holds the stream. Raise it to
         /// get more time to open a topic, or to fix a dead letter on a busy key.
         ///
-        /// Unless you set it, the events of waiting topics do not count here, and may take 4 GiB on disk instead.
+        /// The events of waiting topics count here only if you lower it. Otherwise they may take 4 GiB on disk, or this
+        /// size if it is larger.
         ///
         /// On disk, each row takes about 800 bytes more, so 256 MiB of rows with a 100-byte payload need 1.1 GiB.
         parked_bytes: Size = Size::mib(256), "\"1GiB\"" | "\"256MiB\"";

@@ -213,7 +213,8 @@ metrics! {
         }
     };
 
-    /// Rows moved to the DLQ, by cause: `own` (the row failed) or `parked` (an earlier row with its key is in the DLQ).
+    /// Rows moved to the DLQ, by cause: `own` (the row failed, or its topic is closed or paused) or `parked` (it waits
+    /// for earlier rows, or for its topic's rate limit).
     Counter "walpost_dead_letters_total" ["cause"] = |facts, to| {
         to.count_of(&["own"], facts.counters().failed);
         to.count_of(&["parked"], facts.counters().parked);
@@ -224,7 +225,7 @@ metrics! {
         to.count_of(&["returned"], facts.counters().returned);
         to.count_of(&["dropped"], facts.counters().given_up);
     };
-    /// Dead letters that have been neither replayed nor dropped.
+    /// Dead letters that have been neither replayed nor dropped, except those that wait for a topic's rate limit.
     Gauge "walpost_dead_letters_open" [] = |facts, to| {
         let Some(dlq) = &facts.snapshot.dlq else { return };
         to.count(dlq.open.saturating_sub(facts.snapshot.rate_limited_rows));

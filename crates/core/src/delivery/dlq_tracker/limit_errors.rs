@@ -33,7 +33,7 @@ pub(super) fn parked_limit_error(bytes: u64, uncommitted_writes: u64, limit: u64
 pub(super) fn queue_limit_error(bytes: u64) -> Failure {
     let cause = format!("the events that wait for their topics already take {} MiB, which is the limit", bytes >> 20);
     let hint = Hint::new(
-        "resume or open those topics, drop their events, or set dead_letter.parked_bytes; to see them, run: ",
+        "resume or open those topics, drop their events, or set dead_letter.parked_bytes above that; to see them, run: ",
     );
     let problem = Problem::new(codes::DLQ_PARKED_LIMIT, "delivery is held at a row that must wait for its topic");
     Failure::new(Class::Row, problem.cause(cause).hint(hint.walpost("status")))

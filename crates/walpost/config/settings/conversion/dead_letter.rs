@@ -53,7 +53,9 @@ impl Conversion<'_> {
             raw::Keep::Row => Keep::Row,
             raw::Keep::Reference => Keep::Reference,
         };
-        let queue_bytes = (!section.parked_bytes.is_set()).then_some(topic_queue::DEFAULT_BYTES);
+        // Raising the setting must never leave the queues less room.
+        let is_lowered = parked_bytes < Policy::default().parked_bytes;
+        let queue_bytes = (!is_lowered).then_some(parked_bytes.max(topic_queue::DEFAULT_BYTES));
         let mut values = file.destinations.iter().flat_map(|options| &options.values);
         let addresses_by_key = values.any(|(_, property)| walpost_sink::uses_key(&property.name, &property.value));
         let policy = Policy { on_bad_row, on_closed_route, flood_limit: flood_limit?, parked_bytes, queue_bytes, keep };
