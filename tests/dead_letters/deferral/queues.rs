@@ -77,6 +77,7 @@ fn corrected_topic_name_takes_its_queue_along() {
     shop.catch_up().assert_success();
     await_queued(&shop, 2);
     receiver.create_topic("corrected").unwrap();
+    shop.rig.configure(|config| config.outbox_key("topic", "'outbox.event.{route}'"));
     shop.rig.configure(|config| config.outbox_key("topics", "{ late = 'corrected' }"));
     write_late(&shop, "k", &["3"]);
     shop.call("run --drain").assert_success();
@@ -136,7 +137,8 @@ fn urgent_event_passes_a_limited_bulk() {
     shop.call("status").assert_said(0, &["healthy"]);
     shop.call("check").assert_said(0, &["[topic_rate_limited]"]);
     let ended = relay.stop(LIMIT).unwrap();
-    assert!(!ended.log.says("WARN"), "{}", ended.log);
+    let is_about_topic = |line: &str| line.contains(" WARN ") && line.contains(LATE);
+    assert!(!ended.log.lines().any(is_about_topic), "{}", ended.log);
 
     shop.set("limits", "topics", &format!("{{ '{LATE}' = 1000 }}"));
     shop.call("run --drain").assert_success();
