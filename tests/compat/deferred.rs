@@ -125,6 +125,8 @@ fn record_sent_rows() -> Fixture {
     let mut rig = rig_with_outbox();
     let receiver = start_receiver(&mut rig);
     rig.init();
+    // A topic's queue keeps no entry of a sent row.
+    rig.sql("DROP TABLE walpost.deferred_topic");
     write(&rig, "outbox", 1);
     write(&rig, "outbox", 2);
     rig.catch_up();

@@ -37,7 +37,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("network-latency", 3, LATENCY_METRICS),
     ("cluster", 3, &["p50_ms", "p99_ms", "clients", "broker_cpu_percent", "idle_cpu_percent"]),
     ("contracts", 11, DRAIN_METRICS),
-    ("deferral", 1, &["added_p99_ms", "backlog_ratio"]),
+    ("deferral", 1, &["added_p99_ms", "backlog_ratio", "resume_ratio", "urgent_seconds", "delivered_percent"]),
     ("database", 1, &["connections", "statements_per_second", "server_cpu_percent"]),
     ("fill", 1, &["automatic_fill_seconds", "manual_fill_seconds"]),
     ("soak", 1, &["latency_drift", "tail_latency_drift", "memory_drift", "table_drift", "slot_wal_drift"]),

@@ -1,4 +1,4 @@
-//! The deferral workload: what a missing topic costs the other topics, and how fast its deferred rows clear.
+//! The deferral workload: what a missing or limited topic costs the other topics, and how fast its deferred rows clear.
 
 use std::time::{Duration, Instant, SystemTime};
 use std::{fmt, thread};
@@ -23,12 +23,17 @@ use crate::workload::{Pace, Shape, scaled};
 use crate::{TIMEOUT, joined};
 
 /// The last of every so many events is for the late topic.
-const STRIDE: u32 = 10;
+const STRIDE: u32 = 2;
 /// The large backlog has this many times the rows of the small one.
 const GROWTH: u32 = 10;
 /// The route of the topic that [`create_late_topic`] creates.
 const LATE_ROUTE: &str = "late.order0";
-const OPEN_ENTRIES: &str = "FROM walpost.dead_letter WHERE state IN ('waiting', 'replay', 'drop')";
+/// The limit of the late topic while an urgent event passes its bulk.
+const BULK_PER_SECOND: u32 = 500;
+/// How long after the last commit an event still counts as delivered.
+const GRACE: Duration = Duration::from_secs(5);
+/// Counting the entries themselves would slow the relay that is being measured.
+const DEFERRED_ROWS: &str = "SELECT coalesce(sum(rows), 0) FROM walpost.deferred_topic";
 
 /// The sizes of the workload.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -40,7 +45,7 @@ pub(crate) struct Sizes {
 impl Sizes {
     /// The writers run for longer than the 30 seconds for which librdkafka waits for an unknown topic by default.
     pub(crate) fn at(scale: f64) -> Self {
-        Self { pace: Pace::new(500, 40).scaled(scale), small_backlog: scaled(5_000, scale) }
+        Self { pace: Pace::new(2_000, 40).scaled(scale), small_backlog: scaled(50_000, scale) }
     }
 }
 
@@ -63,19 +68,88 @@ struct Cleared {
     peak_mb: Option<f64>,
 }
 
-pub(crate) fn turn(testbed: &Testbed, sizes: Sizes) -> Result<Measurements> {
+pub(crate) fn turn(testbed: &Testbed, sizes: Sizes, contestant: Contestant) -> Result<Measurements> {
+    let delivered =
+        Measurements::default().with(Metric::DeliveredPercent, delivered_percent(testbed, sizes, contestant)?);
+    if contestant.is_peer() {
+        return Ok(delivered);
+    }
     let open = p99_beside(testbed, sizes.pace, Route::Open)?;
     let closed = p99_beside(testbed, sizes.pace, Route::Closed)?;
     let small = clear(testbed, sizes.small_backlog)?;
     let large = clear(testbed, sizes.small_backlog * GROWTH)?;
-    Ok(Measurements::default()
+    let plain_seconds = drain_seconds(testbed, sizes.small_backlog * GROWTH)?;
+    Ok(delivered
         .with(Metric::OpenP99Ms, open)
         .with(Metric::ClosedP99Ms, closed)
         .with(Metric::AddedP99Ms, closed - open)
         .with(Metric::SmallBacklogSeconds, small.seconds)
         .with(Metric::LargeBacklogSeconds, large.seconds)
         .with(Metric::BacklogRatio, large.seconds / small.seconds)
+        .with(Metric::ResumeRatio, plain_seconds / large.seconds)
+        .with(Metric::UrgentSeconds, urgent_seconds(testbed, 2 * sizes.small_backlog)?)
         .with(Metric::PeakMb, large.peak_mb))
+}
+
+/// Returns the share of a topic's events that arrive while another topic is missing.
+fn delivered_percent(testbed: &Testbed, sizes: Sizes, contestant: Contestant) -> Result<f64> {
+    let outbox = Outbox::create(testbed)?;
+    let setup = Setup::prepare(testbed, &outbox, contestant, 1, None)?;
+    let running = setup.follow()?;
+    // The first event shows that the contestant has started.
+    insert(&outbox, "'order0'", 1)?;
+    setup.wait_for_records(&running, 1)?;
+    let pace = Pace { events: sizes.pace.events / 4, ..sizes.pace };
+    Traffic::new(&setup, 0, pace)?.with_row(&row(&mixed_routes())).write()?;
+    let expected = other_events_before(pace.events);
+    let written_at = Instant::now();
+    loop {
+        let delivered = setup.topics()?.appended()? - 1;
+        if delivered >= expected.into() || written_at.elapsed() >= GRACE {
+            return Ok(100.0 * delivered as f64 / f64::from(expected));
+        }
+        thread::sleep(GRACE / 50);
+    }
+}
+
+/// Returns how long a backlog of these rows takes from its first record to its last, if their topic exists.
+fn drain_seconds(testbed: &Testbed, rows: u32) -> Result<f64> {
+    let outbox = Outbox::create(testbed)?;
+    let setup = Setup::prepare(testbed, &outbox, Contestant::Deferring, 1, None)?;
+    insert(&outbox, "'order0'", rows)?;
+    let running = setup.follow()?;
+    setup.wait_for_records(&running, rows)?;
+    let consumed = setup.topics()?.consume(rows)?.without_duplicates()?;
+    let (first_at, last_at) = consumed.appends().min().zip(consumed.appends().max()).context("the backlog is empty")?;
+    Ok(last_at.duration_since(first_at)?.as_secs_f64())
+}
+
+/// Returns how long an event takes that is committed right after a bulk for a limited topic.
+fn urgent_seconds(testbed: &Testbed, bulk: u32) -> Result<f64> {
+    let outbox = Outbox::create(testbed)?;
+    let mut setup = Setup::prepare(testbed, &outbox, Contestant::Deferring, 1, None)?;
+    let _late = create_late_topic(&setup)?;
+    setup.limit_topic(LATE_ROUTE, BULK_PER_SECOND)?;
+    let running = setup.follow()?;
+    wait_until("the stream", TIMEOUT, || running.log().says("[streaming]")).with_context(|| running.log())?;
+    insert(&outbox, &format!("'{LATE_ROUTE}'"), bulk)?;
+    let began = SystemTime::now();
+    insert(&outbox, "'order0'", 1)?;
+    let arrived = setup.topics()?.consume(1).with_context(|| running.log())?.appends().min().context("no event")?;
+    Ok(arrived.duration_since(began).unwrap_or_default().as_secs_f64())
+}
+
+/// Commits events with the route of an SQL expression, in one transaction.
+fn insert(outbox: &Outbox, route: &str, rows: u32) -> Result<()> {
+    let row = row(route);
+    outbox
+        .database
+        .psql(&format!("INSERT INTO {TABLE} ({COLUMNS}) SELECT {row} FROM generate_series(0, {rows} - 1) AS n"))?;
+    Ok(())
+}
+
+fn mixed_routes() -> String {
+    format!("CASE WHEN (n + 1) % {STRIDE} = 0 THEN '{LATE_ROUTE}' ELSE 'order0' END")
 }
 
 /// Returns the p99 of the other topic in milliseconds, and verifies the events of both topics.
@@ -101,8 +175,7 @@ fn p99_beside(testbed: &Testbed, pace: Pace, route: Route) -> Result<f64> {
 }
 
 fn write_and_measure(setup: &Setup<'_>, pace: Pace) -> Result<f64> {
-    let route = format!("CASE WHEN (n + 1) % {STRIDE} = 0 THEN '{LATE_ROUTE}' ELSE 'order0' END");
-    let traffic = Traffic::new(setup, 0, pace)?.with_row(&row(&route));
+    let traffic = Traffic::new(setup, 0, pace)?.with_row(&row(&mixed_routes()));
     let topics = setup.topics()?;
     thread::scope(|scope| {
         let writers = scope.spawn(|| traffic.write());
@@ -131,14 +204,10 @@ fn clear(testbed: &Testbed, rows: u32) -> Result<Cleared> {
     let outbox = Outbox::create(testbed)?;
     let setup = Setup::prepare(testbed, &outbox, Contestant::Deferring, 1, None)?;
     let running = setup.follow()?;
-    let row = row(&format!("'{LATE_ROUTE}'"));
-    outbox
-        .database
-        .psql(&format!("INSERT INTO {TABLE} ({COLUMNS}) SELECT {row} FROM generate_series(0, {rows} - 1) AS n"))?;
+    insert(&outbox, &format!("'{LATE_ROUTE}'"), rows)?;
     wait_until_deferred(&outbox, rows).with_context(|| running.log())?;
     let late = create_late_topic(&setup)?;
-    let is_empty = format!("SELECT NOT EXISTS (SELECT {OPEN_ENTRIES})");
-    block_on(wait_for(&outbox, &is_empty)).with_context(|| running.log())?;
+    wait_until_deferred(&outbox, 0).with_context(|| running.log())?;
     let cleared_at = SystemTime::now();
     let peak_mb = running.pids().first().copied().and_then(peak_mb_of);
     let first_at = late.consume(rows)?.without_duplicates()?.appends().min().context("the backlog is empty")?;
@@ -155,7 +224,7 @@ fn create_late_topic(setup: &Setup<'_>) -> Result<Topics> {
 }
 
 fn wait_until_deferred(outbox: &Outbox, rows: u32) -> Result<()> {
-    block_on(wait_for(outbox, &format!("SELECT count(*) = {rows} {OPEN_ENTRIES}")))
+    block_on(wait_for(outbox, &format!("SELECT ({DEFERRED_ROWS}) = {rows}")))
 }
 
 /// Repeats a query until it returns true.

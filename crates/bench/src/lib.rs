@@ -284,7 +284,7 @@ fn run_workload(testbed: &Testbed, plan: &Plan) -> Result<Contest> {
             let prepared = pubsub::Prepared::new(testbed, case)?;
             rounds(&|contestant, _| prepared.turn(contestant))?
         }
-        Task::Deferral(sizes) => rounds(&|_, _| deferral::turn(testbed, sizes))?,
+        Task::Deferral(sizes) => rounds(&|contestant, _| deferral::turn(testbed, sizes, contestant))?,
         Task::Database(case) => rounds(&|contestant, _| case.turn(testbed, contestant))?,
         Task::Growth(_) => bail!("the growth workload has no turns"),
         Task::Fill(case) => {

@@ -79,6 +79,14 @@ impl<'a> Setup<'a> {
         Ok(setup)
     }
 
+    /// Limits the rate of a route's topic.
+    pub(crate) fn limit_topic(&mut self, route: &str, per_second: u32) -> Result<()> {
+        let limits = format!("{{ {} = {per_second} }}", toml_string(&self.topics()?.name(route)));
+        let config = self.config(PUBLICATION).set("limits", "topics", &limits);
+        self.relays = vec![Walpost::new(self.testbed.program(self.contestant), &config)?];
+        Ok(())
+    }
+
     pub(crate) fn topics(&self) -> Result<&Topics> {
         self.topics.as_ref().with_context(|| format!("{} does not publish to Kafka", self.contestant))
     }

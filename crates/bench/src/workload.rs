@@ -270,7 +270,7 @@ impl Workload {
                 Contestant::Encrypt,
             ],
             Self::Database | Self::Fill | Self::Soak => vec![Contestant::Kafka, Contestant::Baseline],
-            Self::Deferral => vec![Contestant::Deferring],
+            Self::Deferral => vec![Contestant::Deferring, Contestant::DebeziumTuned],
             Self::PollDrain => vec![Poll, Contestant::PollBaseline, Textbook, TextbookParallel, Namastack],
             Self::Destinations => vec![Null, Contestant::Wrk, Contestant::Webhook, Contestant::DebeziumServer],
             Self::Pubsub => vec![Contestant::Webhook, Contestant::Pubsub, Contestant::PythonPublisher],

@@ -8,13 +8,16 @@ use super::page::{cell, table};
 use super::{Contest, Metric};
 use crate::contestant::Contestant;
 
-const METRICS: [Metric; 7] = [
+const METRICS: [Metric; 10] = [
+    Metric::DeliveredPercent,
     Metric::OpenP99Ms,
     Metric::ClosedP99Ms,
     Metric::AddedP99Ms,
     Metric::SmallBacklogSeconds,
     Metric::LargeBacklogSeconds,
     Metric::BacklogRatio,
+    Metric::ResumeRatio,
+    Metric::UrgentSeconds,
     Metric::PeakMb,
 ];
 
@@ -28,8 +31,9 @@ pub(super) struct Deferral {
 
 impl Deferral {
     fn row(&self, metric: Metric) -> Vec<String> {
-        let result = cell(self.contest.spread(Contestant::Deferring, metric), metric.decimals());
-        vec![metric.heading().to_owned(), result, metric.description().to_owned()]
+        let result = |contestant| cell(self.contest.spread(contestant, metric), metric.decimals());
+        let [ours, theirs] = [Contestant::Deferring, Contestant::DebeziumTuned].map(result);
+        vec![metric.heading().to_owned(), ours, theirs, metric.description().to_owned()]
     }
 }
 
@@ -39,6 +43,10 @@ impl fmt::Display for Deferral {
         writeln!(f, "Measured with `{}`: {}.\n", self.command, self.contest.task)?;
         let facts = self.facts.iter().filter(|(name, _)| ["date", "commit", "machine"].contains(&name.as_str()));
         table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name.clone(), fact.clone()]))?;
-        table(f, &["`deferral`", "result", "meaning"], METRICS.into_iter().map(|metric| self.row(metric)))
+        table(
+            f,
+            &["`deferral`", "walpost", "Debezium, tuned", "meaning"],
+            METRICS.into_iter().map(|metric| self.row(metric)),
+        )
     }
 }

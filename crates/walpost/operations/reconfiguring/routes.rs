@@ -75,7 +75,7 @@ async fn has_other_route_column(sql: &sql::Session, old: &Outbox, new: &Outbox) 
     if *column == new.router.mapping().route_column || old.router.only_topic().is_some() {
         return Ok(false);
     }
-    let Some(shape) = inspect::table_shape(sql, &old.table).await? else { return Ok(false) };
+    let Some(shape) = inspect::table::table_shape(sql, &old.table).await? else { return Ok(false) };
     Ok(old.router.required_columns().iter().all(|name| shape.columns.iter().any(|column| column.name == *name)))
 }
 
