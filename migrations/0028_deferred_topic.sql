@@ -19,6 +19,8 @@ CREATE TABLE IF NOT EXISTS walpost.deferred_topic (
 
 -- Finds the next events of a queue.
 CREATE INDEX IF NOT EXISTS dead_letter_by_topic ON walpost.dead_letter (relay, topic, id) WHERE state IN ('waiting', 'replay', 'drop') AND attempts = 0;
+-- Finds those of them that an operator drops.
+CREATE INDEX IF NOT EXISTS dead_letter_dropping ON walpost.dead_letter (relay, commit_lsn) WHERE state = 'drop' AND attempts = 0;
 -- These two are like dead_letter_open and dead_letter_marked, without the events of the queues.
 CREATE INDEX IF NOT EXISTS dead_letter_by_key ON walpost.dead_letter (relay, queue, id) WHERE state IN ('waiting', 'replay', 'drop') AND attempts > 0;
 CREATE INDEX IF NOT EXISTS dead_letter_marked_by_key ON walpost.dead_letter (relay, queue, id) WHERE state IN ('replay', 'drop') AND attempts > 0;

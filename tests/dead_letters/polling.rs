@@ -143,6 +143,7 @@ fn trigger_that_skips_the_mark_causes_no_flood_of_duplicates() {
     for (label, returned, after_publish) in [("poll_old", "OLD", r#""mark""#), ("poll_skip", "NULL", r#""delete""#)] {
         let mut rig = Polling::ready(label);
         rig.set("poll", "after_publish", after_publish);
+        rig.set("poll", "order_at_commit", "false");
         rig.sql(&format!(
             "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN {returned}; END'; \
              CREATE TRIGGER skip BEFORE UPDATE OR DELETE ON outbox FOR EACH ROW EXECUTE FUNCTION skip()"

@@ -116,7 +116,12 @@ impl RelayTable {
                 ..essential(&["dead_letter"], "keep rows that cannot be delivered", migration!("0004_dead_letter.sql"))
             },
             Self::DeferredTopic => Declaration {
-                indexes: &["dead_letter_by_topic", "dead_letter_by_key", "dead_letter_marked_by_key"],
+                indexes: &[
+                    "dead_letter_by_topic",
+                    "dead_letter_dropping",
+                    "dead_letter_by_key",
+                    "dead_letter_marked_by_key",
+                ],
                 ..support(
                     &["deferred_topic"],
                     "let any number of events wait for one topic",

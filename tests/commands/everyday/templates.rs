@@ -8,13 +8,18 @@ use crate::support::rig::{LIMIT, eventually};
 
 /// Starts a relay whose topics end in a version, and of which only the first exists.
 fn start(mode: Mode) -> Ordinary {
+    let mut shop = with_versions(mode);
+    shop.start_instances().unwrap();
+    shop
+}
+
+fn with_versions(mode: Mode) -> Ordinary {
     let mut shop = prepare(mode);
     shop.sql(Role::Owner, "ALTER TABLE outbox ADD version text").unwrap();
     let topic = toml_string(&shop.topic("{route}.v{version}"));
     shop.configure(|config| config.outbox_key("topic", &topic).outbox_key("key", "'{route}:{key}'")).unwrap();
     shop.call_as(Role::Administrator, &["init", "--grant-to", Role::Relay.name()]).unwrap().assert_success();
     shop.create_topic("order.v1").unwrap();
-    shop.start_instances().unwrap();
     shop
 }
 
@@ -44,9 +49,24 @@ fn assert_key_waits(shop: &Ordinary, version: &str, first: u32) {
 }
 
 #[test]
+fn missing_topic_delays_no_other_version_of_its_key_in_wal_mode() {
+    let shop = start(Mode::Wal);
+    insert(&shop, "2", "a", 1);
+    eventually("the first to wait", || call(&shop, "dlq list --json").output.contains("order"));
+    insert(&shop, "1", "a", 2);
+    eventually("the other version", || values(&shop, "order.v1") == ["2"]);
+    shop.create_topic("order.v2").unwrap();
+    call(&shop, "wait").assert_success();
+    assert_eq!(values(&shop, "order.v2"), ["1"]);
+}
+
+#[test]
 fn key_waits_behind_a_missing_topic_a_pause_and_a_dead_letter() {
     for mode in MODES {
-        let shop = start(mode);
+        let mut shop = with_versions(mode);
+        // Without this table, WAL mode defers by key too.
+        shop.sql(Role::Administrator, "DROP TABLE IF EXISTS walpost.deferred_topic").unwrap();
+        shop.start_instances().unwrap();
         let second = shop.topic("order.v2");
         assert_key_waits(&shop, "2", 10);
         shop.create_topic("order.v2").unwrap();

@@ -2,7 +2,7 @@
 
 use walpost_testkit::destinations::{Reply, Server as _, Webhook};
 
-use super::webhook::{LATE, await_open, expect_late, open, write_late};
+use super::webhook::{DEFER_BY_KEY, LATE, await_open, expect_late, open, write_late};
 use crate::support::rig::{LIMIT, eventually};
 use crate::support::shop::{Shop, TOPIC};
 
@@ -91,6 +91,7 @@ fn restart_before_a_deferred_row() {
 #[test]
 fn restart_with_another_key_column_skips_no_row() {
     let (mut shop, receiver) = open();
+    shop.rig.sql(DEFER_BY_KEY);
     let go_back = save_position(&shop);
     receiver.fail_keys(&[("other", Reply::Status(404)), ("1", Reply::Status(404))]);
     shop.write_typed("other", "1");
@@ -133,6 +134,7 @@ fn two_fills_around_a_release_lose_nothing_and_skip_a_dropped_row() {
 #[test]
 fn only_deferred_rows_and_their_followers_lose_their_content_when_sent() {
     let (shop, receiver) = open();
+    shop.rig.sql(DEFER_BY_KEY);
     receiver.fail_keys(&[("bad", Reply::Status(422))]);
     shop.write(2, "'bad'");
     write_late(&shop, "k", &["1", "2"]);

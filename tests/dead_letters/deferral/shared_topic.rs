@@ -1,11 +1,11 @@
 //! Two outboxes send the events of one key to one topic.
 
 use walpost_testkit::destinations::Server as _;
-use walpost_testkit::ordinary::ROUTE;
+use walpost_testkit::ordinary::{ROUTE, Role};
 use walpost_testkit::relay::{Config, Relay, Says as _, toml_string};
 
 use super::Team;
-use super::webhook::{LATE, await_open, expect_late, open, write_late};
+use super::webhook::{DEFER_BY_KEY, LATE, await_open, expect_late, open, write_late};
 use crate::support::rig::{LIMIT, eventually};
 
 const HELD: &str = "[rows_held] … public.second … public.outbox";
@@ -21,10 +21,31 @@ fn await_hold(instances: &[Relay], reason: &str) {
 }
 
 #[test]
+fn rows_of_both_outboxes_share_the_queue_of_their_topic() {
+    let mut team = Team::prepare();
+    let file = with_second(&team);
+    team.0.migrate(&file).unwrap();
+    team.0.configure(|_| file).unwrap();
+    team.0.start_instances().unwrap();
+    team.write("outbox", "late", 1..=3, 1);
+    team.write("second", "late", 4..=5, 1);
+    team.write("outbox", "late", 6..=7, 1);
+    team.write("second", ROUTE, 1..=1, 1);
+    team.expect(ROUTE, 1);
+    team.await_open(7);
+    team.0.instances.remove(0).kill9().unwrap();
+    team.write("second", "late", 8..=8, 1);
+    team.0.create_topic("late").unwrap();
+    team.expect("late", 8);
+    team.await_health();
+}
+
+#[test]
 fn row_waits_for_the_deferred_rows_of_its_key_in_another_outbox() {
     let mut team = Team::prepare();
     let file = with_second(&team);
     team.0.migrate(&file).unwrap();
+    team.0.sql(Role::Administrator, DEFER_BY_KEY).unwrap();
     team.0.configure(|_| file).unwrap();
     team.0.start_instances().unwrap();
     team.write("outbox", "late", 1..=3, 1);
@@ -66,6 +87,7 @@ fn only_deferred_rows_delay_another_outbox() {
     let (mut shop, receiver) = open();
     shop.rig.configure(|config| config.outbox("public.second", &[]).outbox_key("layout", "'debezium'"));
     shop.call("init --with-outbox").assert_success();
+    shop.rig.sql(DEFER_BY_KEY);
     let write_second = |key: &str, payload: u32| {
         shop.rig.sql(&format!(
             "INSERT INTO second (aggregatetype, aggregateid, type, payload) VALUES ('late', '{key}', 'E', '{payload}')"

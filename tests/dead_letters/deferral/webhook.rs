@@ -17,6 +17,9 @@ pub(super) fn open() -> (Shop, Webhook) {
     (shop, receiver)
 }
 
+/// Without this table, the relay defers by key.
+pub(super) const DEFER_BY_KEY: &str = "DROP TABLE walpost.deferred_topic";
+
 pub(super) fn write_late(shop: &Shop, key: &str, payloads: &[&str]) {
     for payload in payloads {
         shop.rig.sql(&format!("SELECT walpost.enqueue('late', '{key}', 'E', '{payload}')"));

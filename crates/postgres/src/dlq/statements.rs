@@ -229,7 +229,7 @@ pub(super) fn totals() -> String {
 /// queue whose head is marked, it takes the entries up to the first unmarked one. The queues and the deferred entries
 /// share the limit equally, because the next poll waits for the slowest queue. A drop need not wait for a deferred
 /// head, or for its turn in a topic's queue.
-pub(super) fn marked(blocking: Blocking) -> String {
+pub(super) fn marked(blocking: Blocking, has_topic_queues: bool) -> String {
     let is_queued = blocking.is_queued();
     let head = blocking.head_of("marked_queues.queue");
     let entries = entries_within("ARRAY(SELECT id FROM selected)");
@@ -284,8 +284,9 @@ pub(super) fn marked(blocking: Blocking) -> String {
              ) AS drops
              WHERE state = 'waiting' AND {IS_DEFERRED}
              UNION ALL
-             (SELECT id FROM walpost.dead_letter WHERE relay = $1 AND state = 'drop' AND attempts = 0
-              ORDER BY queue, id LIMIT $2::bigint)
+             (SELECT id FROM walpost.dead_letter
+              WHERE {has_topic_queues} AND relay = $1 AND state = 'drop' AND attempts = 0
+              ORDER BY commit_lsn LIMIT $2::bigint)
              UNION ALL
              SELECT unnest($4::bigint[])
              ORDER BY id LIMIT $2::bigint

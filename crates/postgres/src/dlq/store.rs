@@ -344,7 +344,8 @@ impl DeadLetters for DlqTable {
     async fn marked(&mut self, limit: usize, is_overtaking: bool) -> Result<Vec<Marked>, Error> {
         let relay = self.relay.clone();
         let is_overtaking = is_overtaking && !self.deferral.is_active;
-        let statement = statements::marked(if is_overtaking { Blocking::None } else { self.blocking() });
+        let blocking = if is_overtaking { Blocking::None } else { self.blocking() };
+        let statement = statements::marked(blocking, self.routing.is_some());
         let deferred = self.due_deferred(limit).await?;
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         let rows = self.execute(&[(&statement, vec![&relay, &limit, &MAX_MARKED_BYTES, &deferred])]).await?;
@@ -399,6 +400,7 @@ impl DeadLetters for DlqTable {
         let failed_queues = Vec::from_iter(self.failed_queues.iter().cloned());
         let dropped = outcomes.iter().filter(|(_, outcome)| *outcome == Conclusion::Dropped);
         let dropped_ids: Vec<i64> = dropped.map(|(id, _)| id.0).collect();
+        let mut filtered = self.count_unmarked_in_queues(&dropped_ids).await?;
         let uncount = topics::uncount();
         let mut transaction: Vec<Statement<'_>> = Vec::new();
         if self.routing.is_some() && !dropped_ids.is_empty() {
@@ -413,7 +415,6 @@ impl DeadLetters for DlqTable {
             transaction.push((&release, vec![&relay, &FOLLOWS, &RELEASE_BATCH, &ended_ids]));
         }
         self.execute(&transaction).await?;
-        let mut filtered = 0;
         for (id, outcome) in outcomes {
             self.probes.concluded(*id, outcome);
             let was_expected = self.polled.remove(id).is_some_and(|polled| polled.is_expected);

@@ -97,6 +97,11 @@ impl DlqTracker {
         let bytes = queued.row.insert.len() as u64;
         let movement = Movement { topic: Arc::clone(&queued.topic), bytes, separated: Some(queued.id) };
         let write = self.park(ticket, identity, cause, &queued.row);
+        if let Some(entries) = write.footprint.key.as_ref().and_then(|key| self.open.key_entries_mut(key)) {
+            // A later row from the WAL may have a lower ticket, if it has been waiting for the queue to end.
+            entries.since = Ticket(0);
+            entries.first = entries.earliest;
+        }
         // The earlier rows are in the store already, and keep their lower IDs.
         self.insert_write(QueuedWrite { waits_for_earlier: false, movement: Some(movement), ..write });
     }

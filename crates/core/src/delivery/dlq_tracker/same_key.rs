@@ -98,7 +98,9 @@ impl DlqTracker {
             let (table, keys) = self.open.keys.get_key_value(name)?;
             let (key, route) = &texts;
             let unroutable = queues_of(keys, key).find(|((_, other), entries)| {
-                entries.blocks(ticket, place) && self.fields.is_unroutable(&row.head.table, other.as_deref())
+                entries.blocks(ticket, place)
+                    && entries.blocks_queued(place)
+                    && self.fields.is_unroutable(&row.head.table, other.as_deref())
             });
             let mut ordered = queues_of(keys, key)
                 .filter(|((_, other), _)| self.fields.keeps_order(row, route.as_deref(), other.as_deref()));

@@ -256,6 +256,16 @@ impl DlqTable {
         rows.iter().map(|row| Ok((field(row, "name")?, field(row, "routing")?))).collect()
     }
 
+    /// Returns how many of these entries are in a queue, and are not marked. Only a filter drops such a row.
+    pub(super) async fn count_unmarked_in_queues(&mut self, ids: &[i64]) -> Result<u64, Error> {
+        if ids.is_empty() || !self.deferral.is_active {
+            return Ok(0);
+        }
+        let relay = self.relay.clone();
+        let query = format!("SELECT FROM walpost.dead_letter AS entry WHERE {IS_NAMED} AND entry.state <> 'drop'");
+        Ok(self.execute(&[(&query, vec![&relay, &ids])]).await?.len() as u64)
+    }
+
     pub(super) async fn step_topic(&mut self, step: &QueueStep) -> Result<Page, Error> {
         let relay = self.relay.clone();
         let charset = self.charset().await?;
