@@ -1,5 +1,5 @@
-//! Routes close and open while the relay is killed and its slot is lost. Each key must keep its order, and end on its
-//! newest event.
+//! Topics are closed, paused and limited, or hang, while the relay is killed and its slot is lost. Each key must keep its
+//! order, and end on its newest event.
 //!
 //! Each round writes to a new topic, which is missing at first. `WALPOST_SECONDS` sets the duration of each test, and
 //! `WALPOST_SEED` repeats the steps, but not their timing.
@@ -21,7 +21,8 @@ const STEPS: u32 = 14;
 trait Routes {
     fn configure(&self, config: Config) -> Config;
     fn create(&mut self, topic: &str);
-    fn set_closed(&self, _topic: &str, _is_closed: bool) {}
+    /// Gives every request this reply, or accepts them again.
+    fn set_failure(&self, _reply: Option<Reply>) {}
     fn take(&mut self, topic: &str) -> Vec<Received>;
 }
 
@@ -46,16 +47,15 @@ impl Routes for Kafka {
 
 impl Routes for Webhook {
     fn configure(&self, config: Config) -> Config {
-        Server::configure(self, config, &self.ports())
+        Server::configure(self, config, &self.ports()).set("sink.webhook", "timeout_ms", "2000")
     }
 
     fn create(&mut self, topic: &str) {
         self.create_topic(topic).unwrap();
     }
 
-    fn set_closed(&self, _: &str, is_closed: bool) {
-        let closed = KEYS.map(|key| (key, Reply::Status(404)));
-        self.fail_keys(if is_closed { &closed } else { &[] });
+    fn set_failure(&self, reply: Option<Reply>) {
+        self.fail_keys(&Vec::from_iter(KEYS.into_iter().filter_map(|key| Some((key, reply?)))));
     }
 
     fn take(&mut self, topic: &str) -> Vec<Received> {
@@ -110,24 +110,37 @@ impl<R: Routes> Run<R> {
         let topic = format!("outbox.event.{route}");
         let created_at = self.below(u64::from(STEPS) / 2);
         let mut is_closed = false;
+        let mut is_paused = false;
         for step in 0..u64::from(STEPS) {
             self.write(&route);
             if step == created_at {
                 self.routes.create(&topic);
             }
-            match self.below(12) {
+            match self.below(14) {
                 0..5 if step > created_at => {
                     is_closed = !is_closed;
-                    self.routes.set_closed(&topic, is_closed);
+                    let reply = if self.below(3) == 0 { Reply::Never } else { Reply::Status(404) };
+                    self.routes.set_failure(is_closed.then_some(reply));
                 }
                 5..8 => self.restart(false),
                 8 => self.restart(!self.is_polling),
+                9..11 => {
+                    is_paused = !is_paused;
+                    self.set_paused(&topic, is_paused);
+                }
                 _ => {}
             }
             sleep_for(Duration::from_millis(self.below(600)));
         }
-        self.routes.set_closed(&topic, false);
+        self.routes.set_failure(None);
+        if is_paused {
+            self.set_paused(&topic, false);
+        }
         self.assert_delivered(&route, &topic);
+    }
+
+    fn set_paused(&self, topic: &str, is_paused: bool) {
+        self.rig.call(&[if is_paused { "pause" } else { "resume" }, "--topic", topic]).assert_success();
     }
 
     /// Leaves some keys out, so that a duplicate can stay their last record.
@@ -148,6 +161,10 @@ impl<R: Routes> Run<R> {
         if loses_slot {
             self.rig.drop_slot();
             self.rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"]).assert_success();
+        }
+        if !self.is_polling {
+            let limits = if self.below(2) == 0 { "{ 'outbox.event.*' = 3 }" } else { "{}" };
+            self.rig.configure(|config| config.set("limits", "topics", limits));
         }
         self.relay = Some(self.rig.start());
     }
