@@ -123,7 +123,8 @@ impl<R: Routes> Run<R> {
                     self.routes.set_failure(is_closed.then_some(reply));
                 }
                 5..8 => self.restart(false),
-                8 => self.restart(!self.is_polling),
+                // A paused relay refuses a fill.
+                8 => self.restart(!self.is_polling && !is_paused),
                 9..11 => {
                     is_paused = !is_paused;
                     self.set_paused(&topic, is_paused);

@@ -71,8 +71,9 @@ fn record() -> Fixture {
     write(&rig, "returns", 1);
     let first_file = rig.config.clone();
     rig.configure(|config| config.outbox("public.shipping", &[]).outbox("public.returns", &[]));
-    // `init` would ask about that row, whereas a migration leaves a gap.
-    let migration = rig.call(&["config", "sql"]).output;
+    // Up to version 0.8.0, a migration did not refuse that row, and so left a gap.
+    let migration =
+        rig.call(&["config", "sql"]).output.replace("IF has_rows AND outbox.member IN", "IF false AND '' IN");
     rig.sql(&format!("BEGIN; {migration} COMMIT"));
     rig.configure(|_| first_file);
     for payload in [1, 2] {

@@ -94,7 +94,18 @@ fn roll_with_a_pause(shop: &mut Ordinary, writers: &Writers, program: &Path) {
     await_progress(shop, writers, "the events after the pause");
 }
 
-fn update_under_writers(mut shop: Ordinary, release: &Path) {
+/// Replaces the instances, so that one version sends the rows that the other has deferred.
+fn roll_with_a_paused_topic(shop: &mut Ordinary, writers: &Writers, program: &Path) {
+    let topic = shop.topic(ROUTE);
+    shop.call(&["pause", "--topic", &topic]).unwrap().assert_success();
+    let count_deferred = "SELECT count(*) >= 20 FROM walpost.dead_letter WHERE ended_at IS NULL";
+    eventually("the deferred rows", || shop.value(count_deferred).unwrap() == "t");
+    roll_to(shop, program);
+    shop.call(&["resume", "--topic", &topic]).unwrap().assert_success();
+    await_progress(shop, writers, "the events of the paused topic");
+}
+
+fn update_under_writers(mut shop: Ordinary, mode: Mode, release: &Path) {
     shop.start_instances().unwrap();
     let writers = Writers { committed: Default::default(), is_stopping: AtomicBool::new(false) };
     let url = shop.url(Role::Application);
@@ -115,10 +126,16 @@ fn update_under_writers(mut shop: Ordinary, release: &Path) {
         shop.call(&["status"]).unwrap().assert_success();
 
         shop.call_as(Role::Owner, &["init", "--grant-to", Role::Relay.name()]).unwrap().assert_success();
+        // After the short migration, the relay's role owns the DLQ.
+        shop.call(&["init"]).unwrap().assert_success();
         await_progress(&shop, &writers, "this version to publish after init");
 
         roll_with_a_pause(&mut shop, &writers, release);
         roll_with_a_pause(&mut shop, &writers, Path::new(&*WALPOST));
+        if mode == Mode::Wal {
+            roll_with_a_paused_topic(&mut shop, &writers, release);
+            roll_with_a_paused_topic(&mut shop, &writers, Path::new(&*WALPOST));
+        }
     });
     shop.call(&["wait"]).unwrap().assert_success();
 
@@ -138,9 +155,9 @@ fn update_under_writers(mut shop: Ordinary, release: &Path) {
 
 fn update_each_set_up(mode: Mode) {
     let release = released_binary(RELEASE).unwrap();
-    update_under_writers(Ordinary::prepare(&release, mode).unwrap(), &release);
+    update_under_writers(Ordinary::prepare(&release, mode).unwrap(), mode, &release);
     let long_form = Ordinary::prepare_long_form(&release, mode, Postgres::builder(), shared_kafka()).unwrap();
-    update_under_writers(long_form, &release);
+    update_under_writers(long_form, mode, &release);
 }
 
 #[test]

@@ -121,7 +121,7 @@ impl KeyOrdered {
 
     /// Gives the records of a stuck topic back, because the caller can let them wait elsewhere.
     pub fn shed_stuck_topics(&mut self, shedding: Shedding) {
-        self.queues.shedding = Some(shedding).filter(|_| !self.queues.orders_across_topics);
+        self.queues.shedding = (!self.queues.orders_across_topics).then_some(shedding);
     }
 
     /// Leaves the pace of the attempts at a closed route to the caller, which defers its rows.

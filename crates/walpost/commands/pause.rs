@@ -104,10 +104,10 @@ async fn print_limits(sql: &sql::Session, settings: &Settings) -> Result<(), Set
         _ if settings.is_polling() => {}
         Some(limit) => report!("all topics stop if the waiting events reach {} on disk", HumanBytes(limit)),
         None if has_queues => {
-            report!("all topics stop if the waiting events reach {}", HumanBytes(policy.parked_bytes))
+            report!("all topics stop if the waiting events reach {}", HumanBytes(policy.parked_bytes));
         }
         None => {
-            report!("all topics stop if the waiting events reach 60,000 keys or {}", HumanBytes(policy.parked_bytes))
+            report!("all topics stop if the waiting events reach 60,000 keys or {}", HumanBytes(policy.parked_bytes));
         }
     }
     Ok(())

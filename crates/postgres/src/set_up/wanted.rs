@@ -62,7 +62,7 @@ pub enum Source {
     #[default]
     None,
     /// A slot with its publications and outboxes.
-    Wal(WalSource),
+    Wal(Box<WalSource>),
     /// A polled table.
     Poll(Box<PollSource>),
 }

@@ -17,15 +17,9 @@ use super::wanted;
 use crate::config::Settings;
 
 /// The tables with evidence of which rows were published. Without it, a prune keeps more rows and a fill sends more.
-/// Other settings have none of them, so a relay goes on without those that do not exist. It also goes on without the
-/// table that version 2 of the schema has added, and defers by key until `init` has created that.
-const OPTIONAL: [RelayTable; 5] = [
-    RelayTable::Horizon,
-    RelayTable::Origin,
-    RelayTable::Statistics,
-    RelayTable::CoverageRange,
-    RelayTable::DeferredTopic,
-];
+/// Other settings have none of them, so a relay goes on without those that do not exist.
+const EVIDENCE: [RelayTable; 4] =
+    [RelayTable::Horizon, RelayTable::Origin, RelayTable::Statistics, RelayTable::CoverageRange];
 
 /// The tables on which a relay relies. There are none if it keeps nothing in the database.
 #[derive(Debug, Clone, Default)]
@@ -66,7 +60,11 @@ impl Schema {
 async fn needed(sql: &sql::Session, settings: &Settings) -> Result<Vec<RelayTable>, PostgresError> {
     let mut tables = Vec::new();
     for table in wanted::support_tables(settings) {
-        if OPTIONAL.contains(&table) && !table.exists(sql).await? {
+        // It has only counts, and a relay that cannot use it defers by key.
+        if table == RelayTable::DeferredTopic {
+            continue;
+        }
+        if EVIDENCE.contains(&table) && !table.exists(sql).await? {
             continue;
         }
         // The ranges only refine the periods in that table.

@@ -40,7 +40,13 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
         _ => "walpost cannot keep the records that protect events in a prune, a failover or a change".to_owned(),
     };
     let message = format!("missing or not writable, so {effect}");
-    findings.push(Finding::warning(codes::SUPPORT_TABLE_MISSING, Subject::other(subject), message, remedy(sql).await?));
+    let queues = RelayTable::DeferredTopic;
+    let hint = if unusable == [queues] && !facts.has(queues) {
+        Hint::new("with the URL of the role that owns walpost.dead_letter, run: ").walpost("init")
+    } else {
+        remedy(sql).await?
+    };
+    findings.push(Finding::warning(codes::SUPPORT_TABLE_MISSING, Subject::other(subject), message, hint));
     Ok(findings)
 }
 

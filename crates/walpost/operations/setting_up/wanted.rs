@@ -82,7 +82,7 @@ pub(crate) fn of(settings: &Settings, caller: Caller, extras: &Extras) -> Wanted
             options: settings.poll().clone(),
             leaves_older_rows: extras.older_rows == Some(Choice::Leave),
         })),
-        None => Source::Wal(wal_source(settings, caller, extras)),
+        None => Source::Wal(Box::new(wal_source(settings, caller, extras))),
     };
     Wanted {
         caller,

@@ -73,7 +73,7 @@ impl Allowances {
     /// Counts an event of the topic.
     pub(crate) fn take(&mut self, topic: &Arc<str>, now: Moment) {
         let Some(limit) = self.limits.of(topic) else { return };
-        if !self.rested_at.contains_key(topic) && self.rested_at.len() % REMEMBERED_TOPICS == 0 {
+        if !self.rested_at.contains_key(topic) && self.rested_at.len().is_multiple_of(REMEMBERED_TOPICS) {
             self.rested_at.retain(|_, rested_at| *rested_at > now);
         }
         let rested_at = self.rested_at.entry(Arc::clone(topic)).or_default();

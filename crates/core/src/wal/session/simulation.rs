@@ -18,7 +18,8 @@
 //! | [`scenario`] | chooses a run's settings and fault rates, and counts what the run covered |
 //! | [`idle`] | runs a relay for days without outbox events |
 //!
-//! `WALPOST_SEEDS=n` sets the number of runs, and `WALPOST_SEED=n` replays one run.
+//! `WALPOST_SEEDS=n` sets the number of runs, and `WALPOST_SEED=n` replays one run. With both, the runs start at that
+//! seed.
 
 mod bisection;
 mod broker;
@@ -411,7 +412,7 @@ fn invariants_hold_when_rows_fail_out_of_order() {
 fn invariants_hold_for_every_seed() {
     let count = number_from_environment("WALPOST_SEEDS").unwrap_or(SEEDS);
     let seeds: Vec<u64> = match number_from_environment("WALPOST_SEED") {
-        Some(seed) => vec![seed],
+        Some(seed) => Vec::from_iter(seed..seed + number_from_environment("WALPOST_SEEDS").unwrap_or(1)),
         None => {
             let others = [ISOLATING_SEEDS, DEFERRING_SEEDS, ISOLATING_SEEDS + DEFERRING_SEEDS];
             let mut seeds = Vec::from_iter(0..count);
@@ -451,5 +452,9 @@ fn invariants_hold_for_every_seed() {
     println!("{total:?} {shipped:?}");
     let is_complete =
         total.is_complete() && shipped.shared.is_complete() && shipped.unparked > 0 && shipped.queues.is_complete();
-    assert!(runs < 500 || is_complete, "the simulation no longer covers every case: {total:?} {shipped:?}");
+    let is_one_range = number_from_environment("WALPOST_SEED").is_some();
+    assert!(
+        runs < 500 || is_one_range || is_complete,
+        "the simulation no longer covers every case: {total:?} {shipped:?}"
+    );
 }

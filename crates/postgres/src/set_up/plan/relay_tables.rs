@@ -69,12 +69,21 @@ impl Planner<'_> {
         if table == RelayTable::CoverageRange && !self.will_have(RelayTable::Coverage) {
             return false;
         }
+        if table == RelayTable::DeferredTopic && self.is_dlq_of_other_owner() {
+            return false;
+        }
         match need {
             Need::Required => !self.facts.schema.is_complete(table),
             Need::Optional => self.with_optional && !self.facts.has(table),
             Need::ForNewSlot => self.with_optional && !self.facts.has(table) && self.facts.slot.is_none(),
             Need::IfPresent => false,
         }
+    }
+
+    /// Only the owner of the DLQ's table can add the indexes of the topic queues. That may be the relay's own role.
+    fn is_dlq_of_other_owner(&self) -> bool {
+        let dlq = RelayTable::DeadLetter;
+        !self.facts.is_assumed && self.facts.has(dlq) && !self.facts.schema.is_owned(dlq.name())
     }
 
     /// Returns the error for a table that lacks an index, which only its owner can create.
@@ -107,7 +116,12 @@ impl Planner<'_> {
         let tests = names.iter().map(|name| format!("to_regclass({}) IS NULL", quote_literal(name)));
         let name = TableName { schema: "walpost".to_owned(), table: table.name().to_owned() };
         let step = Step::new(Action::Create, Object::Table(table), description, &sql).adding_table(name, &table.sql());
-        self.add(Step { is_required: need == Need::Required, ..step }.only_if(Vec::from_iter(tests).join(" OR ")));
+        let mut condition = Vec::from_iter(tests).join(" OR ");
+        if table == RelayTable::DeferredTopic {
+            condition += " AND (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class
+    WHERE oid = to_regclass('walpost.dead_letter'))";
+        }
+        self.add(Step { is_required: need == Need::Required, ..step }.only_if(condition));
     }
 
     fn existing_leases(&mut self) {

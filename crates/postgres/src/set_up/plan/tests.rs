@@ -36,7 +36,9 @@ fn database(outboxes: &[(&str, Option<&str>)]) -> (Wanted, Facts) {
     facts.owners = Some(owners);
     let wanted = Wanted {
         caller: Caller::Operator,
-        source: Source::Wal(WalSource::new(SlotName::new("walpost").unwrap(), vec!["events".to_owned()], tables)),
+        source: Source::Wal(
+            WalSource::new(SlotName::new("walpost").unwrap(), vec!["events".to_owned()], tables).into(),
+        ),
         tables: vec![(RelayTable::DeadLetter, Need::Required)],
         with_outbox: true,
         ..Wanted::default()

@@ -31,7 +31,7 @@ fn source() -> WalSource {
 
 fn wanted() -> Wanted {
     let tables = vec![(RelayTable::Checkpoint, Need::Required), (RelayTable::DeadLetter, Need::Required)];
-    Wanted { source: Source::Wal(source()), tables, ..Wanted::default() }
+    Wanted { source: Source::Wal(source().into()), tables, ..Wanted::default() }
 }
 
 fn wanted_without(unwanted: RelayTable) -> Wanted {
@@ -293,7 +293,7 @@ fn refuses_unusable_slot() {
 
 #[test]
 fn creates_or_enables_failover_slot_if_supported() {
-    let wanted = Wanted { source: Source::Wal(WalSource { is_failover_slot: true, ..source() }), ..wanted() };
+    let wanted = Wanted { source: Source::Wal(WalSource { is_failover_slot: true, ..source() }.into()), ..wanted() };
     let planned = |facts: Facts| plan(&wanted, &facts);
     let old = planned(Facts { version: 160_004, ..fully_set_up() });
     assert!(errors(&old).iter().any(|message| message.contains("16.4") && message.contains("walpost repair")));
@@ -314,7 +314,7 @@ fn creates_or_enables_failover_slot_if_supported() {
 #[test]
 fn adds_unpublished_outboxes_to_first_publication() {
     let source = WalSource { publications: vec!["a".to_owned(), "b".to_owned()], ..source() };
-    let wanted = Wanted { source: Source::Wal(source), ..wanted() };
+    let wanted = Wanted { source: Source::Wal(source.into()), ..wanted() };
     let b = Publication { name: "b".to_owned(), ..publication(vec![table("outbox")]) };
     let facts = Facts { publications: vec![b], slot: None, ..fully_set_up() };
     assert_eq!(

@@ -76,8 +76,7 @@ impl DlqStore {
             });
             queue.size.add_row(row.insert.len() as u64);
             // A failover rolls a real table back together with the outbox.
-            queue.settled_until =
-                Some(Place::of(*identity, *commit_time)).filter(|_| !oracle.events[entry.event].is_lost);
+            queue.settled_until = (!oracle.events[entry.event].is_lost).then_some(Place::of(*identity, *commit_time));
             oracle.replay(entry.event);
         }
         self.queue_coverage.continued += queues.len() as u64;

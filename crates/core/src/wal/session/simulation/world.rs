@@ -16,12 +16,13 @@ use crate::codes;
 use crate::delivery::attempts::RetryLimits;
 use crate::diagnostics::failure::Class;
 use crate::dlq::{Inventory, Marked, OnBadRow, OnClosedRoute, Request};
-use crate::port::Delivery;
+use crate::port::{Delivery, Ticket};
 use crate::position::{Identity, Progress, Timeline};
 use crate::problem::Problem;
 use crate::protocol::frame::{Frame, Keepalive};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::Message;
+use crate::record::Record;
 use crate::router::outbox::{Outbox, Outboxes};
 use crate::router::template::Template;
 use crate::router::{Mapping, Router};
@@ -190,17 +191,8 @@ impl World {
                 }
                 Some(Action::Notice(notice)) => note!(self, "notice: {notice:?}"),
                 Some(Action::Publish(ticket, record)) => {
-                    let record = &record.clone();
-                    let event = self.oracle.event_of(record);
-                    let is_late = self.model.is_past_drain_timeout(&self.settings, self.now);
-                    assert!(!is_late, "published after the drain timeout");
-                    self.model.publishing(ticket, event, &self.session);
-                    let outcome = self.broker.publish(ticket, record, &self.oracle, &mut self.random);
-                    note!(self, "publish {ticket:?}, event {event}: {outcome:?}");
-                    if let Err(refusal) = outcome {
-                        self.model.refused(ticket, &refusal, &self.session, self.broker.isolates_keys);
-                        self.session.refused(ticket, refusal, self.now);
-                    }
+                    let record = record.clone();
+                    self.publish(ticket, &record);
                 }
                 Some(Action::LookUpName(lookup)) => {
                     let shipped = self.shipped.as_mut().expect("only these runs follow renames");
@@ -250,6 +242,19 @@ impl World {
             }
         }
         panic!("the session never stops returning actions");
+    }
+
+    fn publish(&mut self, ticket: Ticket, record: &Record) {
+        let event = self.oracle.event_of(record);
+        let is_late = self.model.is_past_drain_timeout(&self.settings, self.now);
+        assert!(!is_late, "published after the drain timeout");
+        self.model.publishing(ticket, event, &self.session);
+        let outcome = self.broker.publish(ticket, record, &self.oracle, &mut self.random);
+        note!(self, "publish {ticket:?}, event {event}: {outcome:?}");
+        if let Err(refusal) = outcome {
+            self.model.refused(ticket, &refusal, &self.session, self.broker.isolates_keys);
+            self.session.refused(ticket, refusal, self.now);
+        }
     }
 
     fn request_description(&mut self, relation: u32) {
