@@ -102,6 +102,13 @@ impl Setup {
                     let trigger: Vec<String> = catalog.extract_if(.., |line| line.contains("keep_values")).collect();
                     assert_eq!(trigger.len(), 3, "a new table has the trigger against updates: {trigger:#?}");
                 }
+                if *mode == "wal" && !text.contains("deferred_topic") {
+                    // Version 2 of the schema has added that table, with the privileges of the DLQ, and four indexes.
+                    let privileges = released.iter().filter(|line| is_privilege_on_dlq(line));
+                    let expected = Vec::from_iter(privileges.map(|line| line.replace("dead_letter", "deferred_topic")));
+                    assert!(expected.iter().all(|line| catalog.contains(line)), "{expected:#?}");
+                    catalog.retain(|line| !line.contains("deferred_topic") && !line.contains("AND (attempts "));
+                }
                 if *mode == "poll" && !text.contains("walpost_id") {
                     released = self.with_own_id(&released);
                 }
@@ -138,6 +145,10 @@ fn is_about_triggers(line: &str) -> bool {
         "column walpost.publisher.source: grant SELECT to orders",
     ];
     functions.iter().any(|name| line.contains(name)) || others.contains(&line)
+}
+
+fn is_privilege_on_dlq(line: &str) -> bool {
+    line.starts_with("table walpost.dead_letter: grant ") || line.starts_with("table walpost.dead_letter: owner ")
 }
 
 /// `init` replaces the code of the triggers in an upgrade, which other tests show. Their owners and grants stay.

@@ -10,3 +10,4 @@ pub mod quotable;
 pub(crate) mod random;
 pub mod text_file;
 pub mod topic_name;
+pub(crate) mod window;

@@ -11,9 +11,9 @@ use bytes::Bytes;
 
 use super::deferral::Deferred;
 use super::{DeadLetterId, Marked};
-use crate::port::Window;
 use crate::position::Place;
 use crate::table::TableName;
+use crate::util::window::Window;
 
 /// The default limit on the disk space of all queues of a relay.
 pub const DEFAULT_BYTES: u64 = 4 << 30;
