@@ -141,7 +141,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         queued: &QueuedRow,
     ) -> Option<Failure> {
         if queued.has_known_key {
-            return self.dlq.limit_error(ticket, identity, cause, &queued.row);
+            return self.dlq.separation_limit_error(ticket, identity, cause, &queued.row);
         }
         let DeadLetterId(id) = queued.id;
         let mut problem = Problem::new(

@@ -73,8 +73,11 @@ impl DlqTracker {
             entries.unwrap_or(KeyEntries { is_late: true, ..KeyEntries::since(next_ticket) })
         };
         self.open = OpenEntries::of(inventory, entries_of);
-        for QueuedWrite { ticket, place, footprint, .. } in &self.writes.items {
+        for QueuedWrite { ticket, place, footprint, movement, .. } in &self.writes.items {
             self.open.add(footprint, *ticket, *place);
+            if movement.as_ref().is_some_and(|movement| movement.separated.is_some()) {
+                self.open.park_by_place(footprint);
+            }
         }
         self.store_answered();
     }

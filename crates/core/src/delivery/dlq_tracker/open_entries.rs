@@ -126,6 +126,15 @@ impl OpenEntries {
         }
     }
 
+    /// Makes the key of a separated row park every later row, whatever its ticket. A later row from the WAL has a lower
+    /// ticket if it has been waiting for the topic's queue to end.
+    pub(super) fn park_by_place(&mut self, footprint: &Footprint) {
+        if let Some(entries) = footprint.key.as_ref().and_then(|key| self.key_entries_mut(key)) {
+            entries.since = Ticket(0);
+            entries.first = entries.earliest;
+        }
+    }
+
     pub(super) fn key_entries_mut(&mut self, ParkingKey { table, route, key }: &ParkingKey) -> Option<&mut KeyEntries> {
         self.keys.get_mut(table)?.get_mut(&(key.clone(), route.clone()))
     }

@@ -21,19 +21,39 @@ impl DlqTracker {
     /// Returns an error if the queues have no room for this row.
     pub(super) fn queue_limit_error(&self, ticket: Ticket, row: &WalRow) -> Option<Failure> {
         let before = self.topics.size();
+        // Separated rows may exceed the limit on parked rows. They then keep the room that they had in their queue.
+        let excess = self.open.parked_bytes.saturating_sub(self.policy.parked_bytes);
         // A later row is stored only after this one, so it could never leave and make room.
-        if before.rows == 0 || ticket < self.last_append {
+        if (before.rows == 0 && excess == 0) || ticket < self.last_append {
             return None;
         }
         let mut size = before;
         size.add_row(row.insert.len() as u64);
         match self.policy.queue_bytes {
-            Some(limit) => (size.on_disk() > limit).then(|| queue_limit_error(before.on_disk())),
+            Some(limit) => (size.on_disk() + excess > limit).then(|| queue_limit_error(before.on_disk() + excess)),
             None => {
                 let limit = self.policy.parked_bytes;
                 let parked = self.open.parked_bytes;
                 (size.bytes + parked > limit).then(|| parked_limit_error(before.bytes + parked, 0, limit))
             }
+        }
+    }
+
+    /// Returns an error if a row cannot leave its queue with this cause.
+    ///
+    /// The row is stored already, so the limit on parked bytes does not apply. If it did, the row could wait for room
+    /// that only a replay can make, while that replay waits for the row.
+    pub(crate) fn separation_limit_error(
+        &self,
+        ticket: Ticket,
+        identity: Identity,
+        cause: &Cause,
+        row: &WalRow,
+    ) -> Option<Failure> {
+        match cause {
+            Cause::Parked => None,
+            Cause::Deferred(_) if !self.exceeds_key_limit(ticket, identity, row) => None,
+            _ => self.limit_error(ticket, identity, cause, row),
         }
     }
 
@@ -97,11 +117,7 @@ impl DlqTracker {
         let bytes = queued.row.insert.len() as u64;
         let movement = Movement { topic: Arc::clone(&queued.topic), bytes, separated: Some(queued.id) };
         let write = self.park(ticket, identity, cause, &queued.row);
-        if let Some(entries) = write.footprint.key.as_ref().and_then(|key| self.open.key_entries_mut(key)) {
-            // A later row from the WAL may have a lower ticket, if it has been waiting for the queue to end.
-            entries.since = Ticket(0);
-            entries.first = entries.earliest;
-        }
+        self.open.park_by_place(&write.footprint);
         // The earlier rows are in the store already, and keep their lower IDs.
         self.insert_write(QueuedWrite { waits_for_earlier: false, movement: Some(movement), ..write });
     }

@@ -70,6 +70,8 @@ pub(super) struct Entry {
     pub(super) is_open: bool,
     /// Whether it was sent, and then deleted because its row was queued again.
     pub(super) is_deleted: bool,
+    /// Whether it comes from a topic's queue, whose limit has admitted it.
+    pub(super) was_separated: bool,
     /// The number of simulated events at the time when the session first received an inventory in which this
     /// dead letter was closed. Until that time, the session may still park new rows behind it.
     seen_closed_at: Option<usize>,
@@ -261,8 +263,9 @@ impl DlqStore {
             policy.on_bad_row != OnBadRow::DeadLetter || parked().next().is_none(),
             "a row is parked against the policy"
         );
-        let bytes: u64 = parked().map(|entry| entry.dead_letter.parked_bytes()).sum();
-        assert!(bytes <= policy.parked_bytes || parked().count() == 1, "{bytes} parked bytes exceed the limit");
+        let streamed = || parked().filter(|entry| !entry.was_separated);
+        let bytes: u64 = streamed().map(|entry| entry.dead_letter.parked_bytes()).sum();
+        assert!(bytes <= policy.parked_bytes || streamed().count() == 1, "{bytes} parked bytes exceed the limit");
     }
 
     /// Checks that each dead-lettered row is in exactly one state: open, sent or dropped.
@@ -322,6 +325,7 @@ impl DlqStore {
             became_root: false,
             is_open: true,
             is_deleted: false,
+            was_separated: false,
             seen_closed_at: None,
         });
         true

@@ -122,6 +122,7 @@ impl DlqStore {
         entry.dead_letter = DeadLetter { record: entry.dead_letter.record.take(), ..new };
         entry.mark.take_if(|mark| *mark != Request::Drop);
         entry.was_unmarked = false;
+        entry.was_separated = true;
         self.queue_coverage.separated += 1;
         true
     }
