@@ -51,6 +51,25 @@ fn an_idle_relay_recreates_no_deleted_topic() {
 
 #[test]
 #[ignore = "slow: starts a broker that creates topics automatically"]
+fn first_event_of_a_topic_that_the_broker_creates_is_not_deferred() {
+    let kafka = Kafka::builder().property("auto.create.topics.enable", "true").start().unwrap();
+    let endpoint = kafka.endpoint();
+    let mut rig = Rig::ready_on(shared_postgres(), endpoint, "auto_created", &["public.outbox"]);
+    rig.configure(|config| config.set("sink.kafka", "allow.auto.create.topics", r#""true""#));
+    let relay = rig.start_streaming();
+    let topic = rig.topic("0.new");
+    rig.sql(
+        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
+         VALUES (gen_random_uuid(), 'new', 'key', 'Changed', '1', 0)",
+    );
+    eventually("the topic", || endpoint.topics().unwrap().contains(&topic));
+    rig.call(&["wait"]).assert_success();
+    assert_eq!(rig.value("SELECT is_called FROM walpost.dead_letter_id_seq"), "f");
+    assert!(!relay.log().contains("topic_missing"), "{}", relay.log());
+}
+
+#[test]
+#[ignore = "slow: starts a broker that creates topics automatically"]
 fn idle_relay_lists_and_creates_no_topics() {
     let proxy = Proxy::to_port(0).unwrap();
     let kafka =

@@ -1,4 +1,6 @@
-//! The deferral workload: what a missing or limited topic costs the other topics, and how fast its deferred rows clear.
+//! The deferral workload: what a missing, hanging or limited topic costs the others, and how fast its rows clear.
+
+mod hanging;
 
 use std::time::{Duration, Instant, SystemTime};
 use std::{fmt, thread};
@@ -83,6 +85,8 @@ pub(crate) fn turn(testbed: &Testbed, sizes: Sizes, contestant: Contestant) -> R
         .with(Metric::OpenP99Ms, open)
         .with(Metric::ClosedP99Ms, closed)
         .with(Metric::AddedP99Ms, closed - open)
+        .with(Metric::AnsweringP99Ms, hanging::p99_beside(testbed, sizes.pace, Route::Open)?)
+        .with(Metric::HangingP99Ms, hanging::p99_beside(testbed, sizes.pace, Route::Closed)?)
         .with(Metric::SmallBacklogSeconds, small.seconds)
         .with(Metric::LargeBacklogSeconds, large.seconds)
         .with(Metric::BacklogRatio, large.seconds / small.seconds)
@@ -183,14 +187,19 @@ fn write_and_measure(setup: &Setup<'_>, pace: Pace) -> Result<f64> {
             let number = u32::try_from(number_of(record.payload()?)?).ok()?;
             Some(other_events_before(number) as usize)
         });
-        let written: Vec<InsertTimes> = joined(writers)?
-            .into_iter()
-            .filter(|event| !(event.number + 1).is_multiple_of(STRIDE))
-            .map(|event| InsertTimes { number: other_events_before(event.number), ..event })
-            .collect();
+        let written = other_events(joined(writers)?);
         let arrivals = consumed?.without_duplicates()?.arrivals;
         latency::measure(&written, &arrivals).get(Metric::P99Ms).context("no event was measured")
     })
+}
+
+/// Returns the events that are not for the late topic, numbered among themselves.
+fn other_events(written: Vec<InsertTimes>) -> Vec<InsertTimes> {
+    written
+        .into_iter()
+        .filter(|event| !(event.number + 1).is_multiple_of(STRIDE))
+        .map(|event| InsertTimes { number: other_events_before(event.number), ..event })
+        .collect()
 }
 
 /// Returns how many events before this one are not for the late topic.

@@ -8,11 +8,13 @@ use super::page::{cell, table};
 use super::{Contest, Metric};
 use crate::contestant::Contestant;
 
-const METRICS: [Metric; 10] = [
+const METRICS: [Metric; 12] = [
     Metric::DeliveredPercent,
     Metric::OpenP99Ms,
     Metric::ClosedP99Ms,
     Metric::AddedP99Ms,
+    Metric::AnsweringP99Ms,
+    Metric::HangingP99Ms,
     Metric::SmallBacklogSeconds,
     Metric::LargeBacklogSeconds,
     Metric::BacklogRatio,

@@ -31,8 +31,14 @@ const THREADS: usize = 8;
 /// How long a lookup's result counts as current when a row names a partition beyond it.
 const CURRENT_FOR: Duration = Duration::from_secs(1);
 
-/// How often, and how many times, to look for a topic that was just created.
-const CREATION_POLLS: (Duration, usize) = (Duration::from_millis(50), 100);
+/// How often to look for a topic that was just created.
+const CREATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How many times to look for a topic that walpost has created.
+const CREATION_POLLS: usize = 100;
+
+/// The same for a topic that the broker was asked to create. Its answer does not say whether it will.
+const AUTO_CREATION_POLLS: usize = 20;
 
 /// A broker with outdated metadata can report too few partitions. A lower count must therefore last for this many further
 /// lookups, with this pause before each.
@@ -81,6 +87,8 @@ pub(super) struct PartitionCounts {
     refresh_at: Option<Instant>,
     /// The settings, if missing topics are created.
     creator: Option<Arc<Settings>>,
+    /// Whether a lookup for a record asks the broker to create its topic.
+    broker_may_create: bool,
     key_partitions: Arc<KeyPartitions>,
     /// The version of those counts that the producer has applied.
     applied_version: u64,
@@ -102,6 +110,7 @@ impl PartitionCounts {
             refresh_interval,
             refresh_at,
             creator: settings.topic_creation().map(|_| Arc::new(settings.clone())),
+            broker_may_create: settings.creates_topics(),
             key_partitions: Arc::clone(settings.key_partitions()),
             applied_version: 0,
         }
@@ -215,7 +224,10 @@ impl PartitionCounts {
             let sender = self.sender.clone();
             let creator = self.creator.clone();
             let keys = Arc::clone(&self.key_partitions);
-            tokio::task::spawn_blocking(move || look_up(&client, creator.as_deref(), &keys, topics, &sender));
+            let broker_may_create = self.broker_may_create;
+            tokio::task::spawn_blocking(move || {
+                look_up(&client, creator.as_deref(), broker_may_create, &keys, topics, &sender);
+            });
         }
     }
 
@@ -263,18 +275,23 @@ impl PartitionCounts {
 fn look_up(
     client: &Client,
     creator: Option<&Settings>,
+    broker_may_create: bool,
     keys: &KeyPartitions,
     topics: Vec<Topic>,
     answers: &UnboundedSender<Lookup>,
 ) {
-    for Topic { index, name: topic, is_needed, count: known_count, .. } in topics {
+    for Topic { index, name: topic, is_needed, count: known_count, answered_at, .. } in topics {
         // Later, records can be on their way to the topic.
         let is_first = known_count.is_none();
         let found = match (fetch_partitions(client, &topic), creator) {
             (Err(Code::UnknownTopicOrPartition), Some(settings))
                 if is_needed && topic_creation::create(settings, &topic) =>
             {
-                await_partitions(client, &topic).ok_or(Code::Unknown)
+                await_partitions(client, &topic, CREATION_POLLS).ok_or(Code::Unknown)
+            }
+            // The broker calls a topic unknown in the very answer with which it starts to create it.
+            (Err(missing @ Code::UnknownTopicOrPartition), None) if broker_may_create && answered_at.is_none() => {
+                await_partitions(client, &topic, AUTO_CREATION_POLLS).ok_or(missing)
             }
             (found, _) => found,
         };
@@ -317,10 +334,9 @@ pub(crate) fn was_never_written(client: &Client, topic: &str, partitions: usize)
 }
 
 /// Polls for a new topic, because Kafka does not signal when all brokers have learned of it.
-fn await_partitions(client: &Client, topic: &str) -> Option<Partitions> {
-    let (interval, polls) = CREATION_POLLS;
+fn await_partitions(client: &Client, topic: &str, polls: usize) -> Option<Partitions> {
     let poll = |_| {
-        std::thread::sleep(interval);
+        std::thread::sleep(CREATION_POLL_INTERVAL);
         fetch_partitions(client, topic)
     };
     (0..polls).map(poll).find(|found| *found != Err(Code::UnknownTopicOrPartition))?.ok()
