@@ -84,6 +84,8 @@ pub(crate) struct DlqTracker {
     writes: Queue<QueuedWrite>,
     /// The earlier row that the next write waits for.
     blocked_by: Option<Ticket>,
+    /// Every row before this ticket is settled or being dead-lettered, so that no search passes it again.
+    decided_until: Ticket,
     pub(super) isolates_keys: bool,
     /// The write for which `blocked_by` was found, if the sink isolates keys.
     blocked_write: Option<Ticket>,
@@ -191,6 +193,7 @@ impl DlqTracker {
             last_append: Ticket(0),
             writes: Queue::default(),
             blocked_by: None,
+            decided_until: Ticket(0),
             isolates_keys: false,
             blocked_write: None,
             replays: BTreeMap::new(),
@@ -359,7 +362,8 @@ impl DlqTracker {
             self.blocked_by = self.first_undecided_of_key(ledger, from, next.ticket);
             self.blocked_write = Some(next.ticket);
         } else {
-            self.blocked_by = ledger.first_undecided(self.blocked_by.take(), next.ticket);
+            self.blocked_by = ledger.first_undecided(Some(self.decided_until), next.ticket);
+            self.decided_until = self.decided_until.max(self.blocked_by.unwrap_or(next.ticket));
         }
         self.blocked_by.is_some()
     }

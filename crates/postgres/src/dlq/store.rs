@@ -401,7 +401,7 @@ impl DeadLetters for DlqTable {
         let dropped = outcomes.iter().filter(|(_, outcome)| *outcome == Conclusion::Dropped);
         let dropped_ids: Vec<i64> = dropped.map(|(id, _)| id.0).collect();
         let mut filtered = self.count_unmarked_in_queues(&dropped_ids).await?;
-        let uncount = topics::uncount();
+        let uncount = topics::uncount("true");
         let mut transaction: Vec<Statement<'_>> = Vec::new();
         if self.routing.is_some() && !dropped_ids.is_empty() {
             transaction.push((&uncount, vec![&relay, &dropped_ids]));

@@ -32,24 +32,28 @@ use crate::objects::RelayTable;
 /// A queue with fewer rows is counted again at each start, in case another program has changed it.
 const RECOUNTED_ROWS: u32 = 60_000;
 
-/// The columns with which a row can be routed again.
-const ROW_COLUMNS: &str = "id, timeline, commit_lsn, ordinal, commit_time, outbox_schema, outbox_table, relation_message, insert_message, state";
+/// The columns with which a row can be routed again, apart from `insert_message`.
+const ROW_COLUMNS: &str =
+    "id, timeline, commit_lsn, ordinal, commit_time, outbox_schema, outbox_table, relation_message, state";
 
 /// Returns the condition for the rows of one topic's queue. With `=`, the planner may walk the primary key.
 fn in_queue(topic: &str) -> String {
     format!("relay = $1 AND {IS_IN_TOPIC_QUEUE} AND topic BETWEEN {topic} AND {topic}")
 }
 
+/// A row waits from its commit on, also if it was deferred much later. The time of a filled row can be any.
+const WAITS_SINCE: &str = "CASE WHEN timeline = 0 THEN first_at ELSE least(commit_time, first_at) END";
+
 /// Returns the common table expression `heads`, which has the first row of each queue.
 fn heads() -> String {
     format!(
         "heads AS (
-             (SELECT topic AS name, id, first_at, reason FROM walpost.dead_letter
+             (SELECT topic AS name, id, {WAITS_SINCE} AS since, reason FROM walpost.dead_letter
               WHERE relay = $1 AND {IS_IN_TOPIC_QUEUE} AND topic IS NOT NULL ORDER BY topic, id LIMIT 1)
              UNION ALL
              SELECT next_head.*
              FROM heads CROSS JOIN LATERAL (
-                 SELECT topic, id, first_at, reason FROM walpost.dead_letter
+                 SELECT topic, id, {WAITS_SINCE}, reason FROM walpost.dead_letter
                  WHERE relay = $1 AND {IS_IN_TOPIC_QUEUE} AND topic > heads.name ORDER BY topic, id LIMIT 1
              ) AS next_head
          )"
@@ -70,7 +74,7 @@ pub(in crate::dlq) fn summary(has_counts: bool) -> String {
          SELECT coalesce(counts.reason, heads.reason) AS reason,
                 coalesce(counts.rows, (SELECT count(*) FROM walpost.dead_letter WHERE {})) AS rows,
                 coalesce(counts.bytes, 0) AS bytes, coalesce(drops.rows, 0) AS dropping,
-                CASE WHEN isfinite(first_at) THEN extract(epoch FROM now() - first_at)::float8 ELSE 0 END AS age
+                CASE WHEN isfinite(since) THEN extract(epoch FROM now() - since)::float8 ELSE 0 END AS age
          FROM heads LEFT JOIN ({counts}) AS counts ON counts.topic = heads.name
                     LEFT JOIN drops ON drops.topic = heads.name",
         heads(),
@@ -97,7 +101,7 @@ pub(super) fn append() -> String {
              RETURNING id, timeline, commit_lsn, ordinal, topic, reason, octet_length(insert_message) AS bytes
          ), counted AS (
              INSERT INTO walpost.deferred_topic AS counts (relay, topic, reason, rows, bytes, routing)
-             SELECT $1, topic, min(reason), count(*), sum(bytes), $2 FROM appended GROUP BY topic
+             SELECT $1, topic, min(reason COLLATE \"C\"), count(*), sum(bytes), $2 FROM appended GROUP BY topic
              ON CONFLICT (relay, topic) DO UPDATE
              SET rows = counts.rows + excluded.rows, bytes = counts.bytes + excluded.bytes,
                  reason = CASE WHEN counts.rows > 0 THEN counts.reason ELSE excluded.reason END
@@ -122,21 +126,26 @@ fn subtract(leaving: &str) -> String {
 const IS_NAMED: &str = "entry.id = ANY ($2::bigint[]) AND (entry.relay = $1 AND entry.attempts = 0) IS TRUE
                         AND entry.state NOT IN ('sent', 'dropped')";
 
+/// The preceding [`delete`] has spared an entry. Without this test, each statement would look up all its IDs again.
+const HAS_SPARED: &str = "(SELECT current_setting('walpost.has_spared')::bool)";
+
 /// Subtracts the queued entries among the IDs `$2`, which the next statement takes out of their queues.
-pub(super) fn uncount() -> String {
+pub(super) fn uncount(condition: &str) -> String {
     subtract(&format!(
-        "SELECT topic, octet_length(insert_message) AS bytes FROM walpost.dead_letter AS entry WHERE {IS_NAMED}"
+        "SELECT topic, octet_length(insert_message) AS bytes FROM walpost.dead_letter AS entry
+         WHERE {IS_NAMED} AND {condition}"
     ))
 }
 
 /// Deletes the sent entries `$2`, apart from those that an operator has marked meanwhile.
 fn delete(has_counts: bool) -> String {
-    let last = if has_counts { subtract("TABLE deleted") } else { "SELECT WHERE false".to_owned() };
+    let uncounted = if has_counts { subtract("TABLE deleted") } else { "SELECT".to_owned() };
     format!(
         "WITH deleted AS (
              DELETE FROM walpost.dead_letter AS entry WHERE {IS_NAMED} AND entry.state <> 'drop'
              RETURNING topic, octet_length(insert_message) AS bytes
-         ) {last}"
+         ), uncounted AS ({uncounted})
+         SELECT set_config('walpost.has_spared', (count(*) < cardinality($2::bigint[]))::text, true) FROM deleted"
     )
 }
 
@@ -159,19 +168,35 @@ fn remove_empty() -> String {
 
 const EXPLAIN: &str = "UPDATE walpost.deferred_topic SET reason = $3 WHERE relay = $1 AND topic = $2";
 
-/// Returns the query for at most `$4` rows of the queue `$2` after the ID `$3`, and about `$5` bytes.
+/// Returns the clauses that select `$4` rows of the queue `$2` after the ID `$3`, and one more to show that it goes on.
+fn next_rows() -> String {
+    format!(
+        "FROM walpost.dead_letter
+         WHERE relay = $1 AND {IS_IN_TOPIC_QUEUE} AND (topic, id) > ($2::text, $3::bigint) AND topic <= $2
+         ORDER BY topic, id LIMIT $4::bigint + 1"
+    )
+}
+
+/// Returns the query for all those rows. It leaves out the message of a row that exceeds its share of `$5` bytes.
+///
+/// This takes half the time of a [`page`], which must add up the sizes.
+fn page_of_small_rows() -> String {
+    let small = "CASE WHEN octet_length(insert_message) <= $5::bigint / $4::bigint THEN insert_message END";
+    format!("SELECT {ROW_COLUMNS}, {small} {}", next_rows())
+}
+
+/// Returns the query for at most `$4` of those rows, and about `$5` bytes.
 fn page(columns: &str) -> String {
     format!(
         "SELECT * FROM (
              SELECT {columns}, lead(true) OVER earlier IS NULL AS is_last,
                     sum(octet_length(insert_message)::bigint) OVER earlier AS earlier_bytes,
                     count(*) OVER earlier AS earlier_rows
-             FROM (SELECT * FROM walpost.dead_letter
-                   WHERE relay = $1 AND {IS_IN_TOPIC_QUEUE} AND (topic, id) > ($2::text, $3::bigint) AND topic <= $2
-                   ORDER BY topic, id LIMIT $4::bigint + 1) AS entry
+             FROM (SELECT * {}) AS entry
              WINDOW earlier AS (ORDER BY topic, id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
          ) AS page
-         WHERE earlier_rows = 0 OR (earlier_rows < $4 AND earlier_bytes < $5::bigint)"
+         WHERE earlier_rows = 0 OR (earlier_rows < $4 AND earlier_bytes < $5::bigint)",
+        next_rows()
     )
 }
 
@@ -274,12 +299,12 @@ impl DlqTable {
         let reason = step.reason.as_ref().map(|reason| text::write(reason.problem().to_stored().as_bytes(), charset));
         let has_counts = self.routing.is_some();
         let delete = delete(has_counts);
-        let uncount = uncount();
+        let uncount = uncount(HAS_SPARED);
         let keep_marked = format!(
             "UPDATE walpost.dead_letter AS entry
              SET state = 'sent', attempts = 1, last_at = now(), ended_at = now(),
                  payload = NULL, payload_column = NULL, insert_message = ''
-             WHERE {IS_NAMED}"
+             WHERE {IS_NAMED} AND {HAS_SPARED}"
         );
         let remove_empty = remove_empty();
         let last_sent = sent.last().copied().unwrap_or_default();
@@ -314,7 +339,15 @@ impl DlqTable {
         let parameters: Vec<&(dyn ToSql + Sync)> = vec![&relay, &topic, &request.after.0, &rows, &bytes];
         let mut page = None;
         if !request.with_records {
-            page = plain_page(&self.execute(&[(&self::page(ROW_COLUMNS), parameters.clone())]).await?)?;
+            let mut rows = self.execute(&[(&page_of_small_rows(), parameters.clone())]).await?;
+            let is_last = rows.len() <= request.size.records;
+            rows.truncate(request.size.records);
+            page = plain_page(&rows, is_last)?;
+        }
+        if page.is_none() && !request.with_records {
+            let query = self::page(&format!("{ROW_COLUMNS}, insert_message"));
+            let rows = self.execute(&[(&query, parameters.clone())]).await?;
+            page = plain_page(&rows, is_last(&rows)?)?;
         }
         let page = match page {
             Some(page) => page,
@@ -366,7 +399,7 @@ impl DlqTable {
              WHERE entry.id = new.id AND {IS_NAMED}
              RETURNING entry.id, entry.reason"
         );
-        let uncount = uncount();
+        let uncount = uncount("true");
         let release = statements::release_after_concluded(self.blocking());
         let mut transaction: Vec<Statement<'_>> = Vec::new();
         if self.routing.is_some() {
@@ -406,22 +439,23 @@ fn is_last(rows: &[Row]) -> Result<bool, Error> {
     rows.last().map_or(Ok(true), |row| field(row, "is_last"))
 }
 
-/// Reads the [`ROW_COLUMNS`] by position, because a search by name costs more than routing the row. Returns `None` if a
-/// row is marked or damaged, and so needs its other columns.
-fn plain_page(rows: &[Row]) -> Result<Option<Page>, Error> {
+/// Reads the [`ROW_COLUMNS`] and the message by position, because a search by name costs more than routing the row.
+/// Returns `None` if a row lacks its message, or if it is marked or damaged, and so needs its other columns.
+fn plain_page(rows: &[Row], is_last: bool) -> Result<Option<Page>, Error> {
     let cause = Cause::Queued(Deferred::behind("", false).into());
     let mut relation = Bytes::new();
     let mut entries = Vec::with_capacity(rows.len());
     for row in rows {
         let timeline = u32::try_from(sql::field::<i64>(row, 1)?);
         let ordinal = u64::try_from(sql::field::<i64>(row, 3)?);
-        let (Ok(timeline), Ok(ordinal), "waiting") = (timeline, ordinal, sql::field(row, 9)?) else { return Ok(None) };
+        let (Ok(timeline), Ok(ordinal), "waiting") = (timeline, ordinal, sql::field(row, 8)?) else { return Ok(None) };
+        let Some(insert) = sql::field::<Option<&[u8]>>(row, 9)? else { return Ok(None) };
         let commit_lsn = Lsn::new(sql::field::<PgLsn>(row, 2)?.into());
         let stored_relation: &[u8] = sql::field(row, 7)?;
         if relation != stored_relation {
             relation = Bytes::copy_from_slice(stored_relation);
         }
-        let insert = Bytes::copy_from_slice(sql::field(row, 8)?);
+        let insert = Bytes::copy_from_slice(insert);
         let letter = DeadLetter {
             identity: Identity { timeline: Timeline(timeline), commit_lsn, ordinal },
             commit_time: sql::field::<ServerTime>(row, 4)?.0,
@@ -434,5 +468,5 @@ fn plain_page(rows: &[Row]) -> Result<Option<Page>, Error> {
         };
         entries.push(Marked { id: DeadLetterId(sql::field(row, 0)?), request: Request::Replay, letter, fetched: None });
     }
-    Ok(Some(Page { entries, is_last: is_last(rows)? }))
+    Ok(Some(Page { entries, is_last }))
 }
