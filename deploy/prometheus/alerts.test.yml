@@ -9,6 +9,9 @@ tests:
       - { series: 'walpost_ready{job="orders", instance="a"}', values: 1x4 0x15 }
       - { series: 'walpost_ready{job="orders", instance="b"}', values: 0x5 1x4 0x9 }
       - { series: 'walpost_ready{job="invoices", instance="a"}', values: 1x20 }
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x90 }
+      - { series: 'walpost_info{job="orders", instance="b"}', values: 1x90 }
+      - { series: 'walpost_info{job="invoices", instance="a"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostNobodyPublishes, eval_time: 8m, exp_alerts: [] }
       - { alertname: WalpostNobodyPublishes, eval_time: 12m, exp_alerts: [] }
@@ -25,10 +28,40 @@ tests:
     input_series:
       - { series: 'walpost_ready{job="orders", instance="a"}', values: 1x4 stale }
       - { series: 'walpost_ready{job="invoices", instance="a"}', values: 1x60 }
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x4 stale }
+      - { series: 'walpost_info{job="invoices", instance="a"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostNobodyPublishes, eval_time: 6m, exp_alerts: [] }
       - { alertname: WalpostNobodyPublishes, eval_time: 7m, exp_alerts: *NobodyPublishes }
       - { alertname: WalpostNobodyPublishes, eval_time: 60m, exp_alerts: *NobodyPublishes }
+
+  - name: a ready or paused relay does not hide another one of its job
+    interval: 1m
+    input_series:
+      - { series: 'walpost_info{job="all", instance="a", relay="walpost", database="eu"}', values: 1x30 }
+      - { series: 'walpost_ready{job="all", instance="a"}', values: 1x30 }
+      - { series: 'walpost_paused_seconds{job="all", instance="a", topic=""}', values: 0+60x30 }
+      - { series: 'walpost_behind_seconds{job="all", instance="a"}', values: 0+60x30 }
+      - { series: 'walpost_info{job="all", instance="b", relay="walpost", database="us"}', values: 1x9 stale }
+      - { series: 'walpost_ready{job="all", instance="b"}', values: 0x9 stale }
+      - { series: 'walpost_state{job="all", instance="b", state="reconnecting"}', values: 1x9 stale }
+      - { series: 'walpost_behind_seconds{job="all", instance="b"}', values: 0+60x9 stale }
+    alert_rule_test:
+      - alertname: WalpostNobodyPublishes
+        eval_time: 5m
+        exp_alerts: &OneOfSeveral
+          - exp_labels: { severity: critical, job: all, relay: walpost, database: us }
+            exp_annotations:
+              summary: No instance of all is ready for the relay walpost
+              runbook_url: docs/runbook.md#no-relay-is-ready
+      - { alertname: WalpostNobodyPublishes, eval_time: 25m, exp_alerts: *OneOfSeveral }
+      - alertname: WalpostBehind
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: all, relay: walpost, database: us }
+            exp_annotations:
+              summary: all is lagging; see /readyz for the cause
+              runbook_url: docs/runbook.md#events-are-late
 
   - name: a broken standby warns, and its guessed lag pages only once the active instance is unready too
     interval: 1m
@@ -40,6 +73,8 @@ tests:
       - { series: 'walpost_oldest_pending_age_seconds{namespace="shop", job="orders", instance="b"}', values: 0+60x30 }
       - series: 'walpost_takeover_check_failed{namespace="shop", job="orders", instance="b", server="postgres"}'
         values: 1x30
+      - { series: 'walpost_info{namespace="shop", job="orders", instance="a"}', values: 1x90 }
+      - { series: 'walpost_info{namespace="shop", job="orders", instance="b"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostBehind, eval_time: 19m, exp_alerts: [] }
       - { alertname: WalpostPendingEventOld, eval_time: 19m, exp_alerts: [] }
@@ -64,6 +99,8 @@ tests:
     input_series:
       - { series: 'walpost_behind_seconds{job="orders", instance="a"}', values: 60x4 61x9 }
       - { series: 'walpost_behind_seconds{job="orders", instance="b"}', values: 0x4 70x9 }
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x90 }
+      - { series: 'walpost_info{job="orders", instance="b"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostBehind, eval_time: 6m, exp_alerts: [] }
       - alertname: WalpostBehind
@@ -78,6 +115,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'walpost_oldest_pending_age_seconds{job="orders", instance="a"}', values: 0+60x20 }
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostPendingEventOld, eval_time: 17m, exp_alerts: [] }
       - alertname: WalpostPendingEventOld
@@ -117,6 +155,7 @@ tests:
       - { series: 'walpost_circuit_breaker_state{job="orders", instance="a", state="open"}', values: 0 1 0 0 1 0 1 }
       - series: 'walpost_circuit_breaker_state{job="orders", instance="a", state="half_open"}'
         values: 0 0 0 0 0 1 0
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostCircuitBreakerOpen, eval_time: 3m, exp_alerts: [] }
       - { alertname: WalpostCircuitBreakerOpen, eval_time: 5m, exp_alerts: [] }
@@ -193,6 +232,8 @@ tests:
     input_series:
       - { series: 'walpost_dead_letters_open{job="orders", instance="a"}', values: 0 1 0 }
       - { series: 'walpost_dead_letters_open{job="orders", instance="b"}', values: 0 1 0 }
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x90 }
+      - { series: 'walpost_info{job="orders", instance="b"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostDeadLetters, eval_time: 0m, exp_alerts: [] }
       - alertname: WalpostDeadLetters
@@ -212,6 +253,7 @@ tests:
       - { series: 'walpost_oldest_pending_age_seconds{job="orders", instance="a"}', values: 0+60x70 }
       - { series: 'walpost_circuit_breaker_state{job="orders", instance="a", state="closed"}', values: 0x70 }
       - { series: 'walpost_slot_safe_bytes{job="orders", instance="a"}', values: 5e8x70 }
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostBehind, eval_time: 30m, exp_alerts: [] }
       - { alertname: WalpostPendingEventOld, eval_time: 30m, exp_alerts: [] }
@@ -238,6 +280,7 @@ tests:
       - { series: 'walpost_paused_seconds{job="orders", instance="a", topic="billing"}', values: 0+60x2 }
       - { series: 'walpost_dead_letters_open{job="orders", instance="a"}', values: 5 5 6 }
       - { series: 'walpost_dead_letters_failed{job="orders", instance="a"}', values: 0 0 1 }
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostDeadLetters, eval_time: 1m, exp_alerts: [] }
       - alertname: WalpostDeadLetters
@@ -286,6 +329,7 @@ tests:
       - { series: 'walpost_slot_safe_bytes{job="orders", instance="a"}', values: 2e9 9e8 2e9 stale }
       - { series: 'walpost_slot_wal_status{job="orders", instance="a", status="reserved"}', values: 1 1 1 0 }
       - { series: 'walpost_slot_wal_status{job="orders", instance="a", status="missing"}', values: 0 0 0 1 }
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostSlotNearItsLimit, eval_time: 0m, exp_alerts: [] }
       - alertname: WalpostSlotNearItsLimit
@@ -303,6 +347,7 @@ tests:
     input_series:
       - { series: 'walpost_slot_wal_status{job="orders", instance="a", status="missing"}', values: 0 1 0x70 }
       - { series: 'walpost_fill_time_seconds{job="orders", instance="a"}', values: _ 55x70 }
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostSlotNearItsLimit, eval_time: 1m, exp_alerts: [] }
       - alertname: WalpostSlotRecreated
@@ -473,6 +518,9 @@ tests:
       - { series: 'walpost_poll_leases{job="orders", instance="a"}', values: 8x15 }
       - { series: 'walpost_poll_leases{job="orders", instance="b"}', values: 8x4 0x10 }
       - { series: 'walpost_poll_leases{job="unordered", instance="a"}', values: 0x15 }
+      - { series: 'walpost_info{job="orders", instance="a"}', values: 1x90 }
+      - { series: 'walpost_info{job="orders", instance="b"}', values: 1x90 }
+      - { series: 'walpost_info{job="unordered", instance="a"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostBucketsUnleased, eval_time: 9m, exp_alerts: [] }
       - alertname: WalpostBucketsUnleased
@@ -529,6 +577,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'walpost_oldest_dead_letter_age_seconds{job="orders"}', values: 86000+60x30 }
+      - { series: 'walpost_info{job="orders"}', values: 1x90 }
     alert_rule_test:
       - { alertname: WalpostDeadLetterOld, eval_time: 5m, exp_alerts: [] }
       - alertname: WalpostDeadLetterOld

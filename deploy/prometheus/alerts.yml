@@ -1,8 +1,9 @@
 # Alert rules for walpost in WAL mode and in poll mode. Test them with `promtool test rules alerts.test.yml`.
 #
-# Give each relay its own Prometheus job, shared by all its instances. Most rules aggregate by job, because a takeover
-# moves the work to another instance, and because several instances report the same slot or table. Every
-# alert keeps the namespace label, by which the Prometheus Operator routes it.
+# Most rules aggregate by job, because a takeover moves the work to another instance, and because several instances
+# report the same slot or table. Several relays may share a job. Wherever one of them could hide another, a rule takes
+# the labels relay and database from walpost_info. With a job for each relay, every alert names its relay. Every alert
+# keeps the namespace label, by which the Prometheus Operator routes it.
 #
 # In a clone, each runbook_url is a path in the repository. The packages and the chart of a release have full links.
 groups:
@@ -12,12 +13,17 @@ groups:
         # A standby is never ready, so one ready instance is enough. The second term covers a relay that is no longer
         # scraped, for a day. For a relay that may never have started, add absent(walpost_ready{job="…"}).
         expr: |-
-          max by (namespace, job) (walpost_ready) == 0
-          or (max by (namespace, job) (last_over_time(walpost_ready[1d])) unless max by (namespace, job) (walpost_ready))
+          max by (namespace, job, relay, database) (
+            walpost_ready * on (namespace, job, instance) group_left (relay, database) walpost_info
+          ) == 0
+          or (
+            max by (namespace, job, relay, database) (last_over_time(walpost_info[1d]))
+            unless max by (namespace, job, relay, database) (walpost_info)
+          )
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "No instance of {{ $labels.job }} is ready"
+          summary: "No instance of {{ $labels.job }} is ready{{ with $labels.relay }} for the relay {{ . }}{{ end }}"
           runbook_url: docs/runbook.md#no-relay-is-ready
 
       - alert: WalpostStandbyCannotTakeOver
@@ -32,11 +38,16 @@ groups:
       - alert: WalpostBehind
         # An instance without a stream can only guess the lag, so it does not count while another one is ready.
         expr: |-
-          max by (namespace, job) (
-            walpost_behind_seconds unless on (namespace, job, instance)
-            (walpost_state{state=~"starting|reconnecting"} == 1 and on (namespace, job) walpost_ready == 1)
+          max by (namespace, job, relay, database) (
+            walpost_behind_seconds * on (namespace, job, instance) group_left (relay, database) walpost_info
+            unless on (namespace, job, instance) (
+              walpost_info and on (namespace, job, instance) walpost_state{state=~"starting|reconnecting"} == 1
+              and on (namespace, job, relay, database) (walpost_info and on (namespace, job, instance) walpost_ready == 1)
+            )
           ) > 60
-          unless on (namespace, job) walpost_paused_seconds{topic=""}
+          unless on (namespace, job, relay, database) (
+            walpost_info and on (namespace, job, instance) walpost_paused_seconds{topic=""}
+          )
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -46,11 +57,16 @@ groups:
       - alert: WalpostPendingEventOld
         # An instance without a stream can only guess the lag, so it does not count while another one is ready.
         expr: |-
-          max by (namespace, job) (
-            walpost_oldest_pending_age_seconds unless on (namespace, job, instance)
-            (walpost_state{state=~"starting|reconnecting"} == 1 and on (namespace, job) walpost_ready == 1)
+          max by (namespace, job, relay, database) (
+            walpost_oldest_pending_age_seconds * on (namespace, job, instance) group_left (relay, database) walpost_info
+            unless on (namespace, job, instance) (
+              walpost_info and on (namespace, job, instance) walpost_state{state=~"starting|reconnecting"} == 1
+              and on (namespace, job, relay, database) (walpost_info and on (namespace, job, instance) walpost_ready == 1)
+            )
           ) > 900
-          unless on (namespace, job) walpost_paused_seconds{topic=""}
+          unless on (namespace, job, relay, database) (
+            walpost_info and on (namespace, job, instance) walpost_paused_seconds{topic=""}
+          )
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -68,8 +84,11 @@ groups:
       - alert: WalpostCircuitBreakerOpen
         # The breaker alternates between open and half_open during an outage.
         expr: |-
-          walpost_circuit_breaker_state{state="closed"} == 0
-          unless on (namespace, job) walpost_paused_seconds{topic=""}
+          (walpost_circuit_breaker_state{state="closed"} == 0)
+          * on (namespace, job, instance) group_left (relay, database) walpost_info
+          unless on (namespace, job, relay, database) (
+            walpost_info and on (namespace, job, instance) walpost_paused_seconds{topic=""}
+          )
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -115,8 +134,13 @@ groups:
 
       - alert: WalpostDeadLetters
         expr: |-
-          max by (namespace, job) (walpost_dead_letters_open) > 0
-          unless on (namespace, job) (walpost_paused_seconds and on (namespace, job) walpost_dead_letters_failed == 0)
+          max by (namespace, job, relay, database) (
+            walpost_dead_letters_open * on (namespace, job, instance) group_left (relay, database) walpost_info
+          ) > 0
+          unless on (namespace, job, relay, database) (
+            walpost_info and on (namespace, job, instance) walpost_paused_seconds
+            and on (namespace, job, instance) walpost_dead_letters_failed == 0
+          )
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has dead letters or deferred events in its DLQ"
@@ -189,8 +213,12 @@ groups:
         # Adjust the threshold to max_slot_wal_keep_size. An automatic fill replaces a lost slot within seconds.
         expr: |-
           min by (namespace, job) (walpost_slot_safe_bytes) < 1e9
-          or (max by (namespace, job) (walpost_slot_wal_status{status=~"unreserved|lost|missing"}) == 1
-              unless time() - max by (namespace, job) (walpost_fill_time_seconds) < 120)
+          or max by (namespace, job) (
+            walpost_info and on (namespace, job, instance) walpost_slot_wal_status{status=~"unreserved|lost|missing"} == 1
+            unless on (namespace, job, relay, database) (
+              walpost_info and on (namespace, job, instance) time() - walpost_fill_time_seconds < 120
+            )
+          )
         labels: { severity: critical }
         annotations:
           summary: "The slot of {{ $labels.job }} is close to max_slot_wal_keep_size, lost or missing"
@@ -256,7 +284,10 @@ groups:
     rules:
       - alert: WalpostBucketsUnleased
         # With poll.ordering = "none", there are no leases. WalpostNobodyPublishes covers the loss of all instances.
-        expr: sum by (namespace, job) (walpost_poll_leases) > 0 < 16
+        expr: |-
+          sum by (namespace, job, relay, database) (
+            walpost_poll_leases * on (namespace, job, instance) group_left (relay, database) walpost_info
+          ) > 0 < 16
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -290,8 +321,13 @@ groups:
     rules:
       - alert: WalpostDeadLetterOld
         expr: |-
-          max by (namespace, job) (walpost_oldest_dead_letter_age_seconds) > 86400
-          unless on (namespace, job) (walpost_paused_seconds and on (namespace, job) walpost_dead_letters_failed == 0)
+          max by (namespace, job, relay, database) (
+            walpost_oldest_dead_letter_age_seconds * on (namespace, job, instance) group_left (relay, database) walpost_info
+          ) > 86400
+          unless on (namespace, job, relay, database) (
+            walpost_info and on (namespace, job, instance) walpost_paused_seconds
+            and on (namespace, job, instance) walpost_dead_letters_failed == 0
+          )
         labels: { severity: warning }
         annotations:
           summary: "A row in the DLQ of {{ $labels.job }} has been open for more than a day"

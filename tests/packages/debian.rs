@@ -62,14 +62,17 @@ fn package_installs_relays_upgrades_and_purges() {
     });
 
     system.shell(&format!("mkdir -p $(dirname {ENABLED}); ln -s {UNIT} {ENABLED}")).unwrap();
-    assert_eq!(unit_requests(&system, "dpkg --install /walpost.deb"), ["try-restart walpost.service"]);
+    assert_eq!(
+        unit_requests(&system, "dpkg --install /walpost.deb"),
+        ["try-restart walpost.service walpost@*.service"]
+    );
     system.shell(&format!("cmp /edited.toml {CONFIG}; test -L {ENABLED}")).unwrap();
     assert_installed_files(&system);
 
     // An administrator may delete a conffile, and an upgrade must then still succeed.
     system.shell(&format!("mv {CONFIG} /kept.toml; dpkg --install /walpost.deb; mv /kept.toml {CONFIG}")).unwrap();
 
-    assert_eq!(unit_requests(&system, "dpkg --remove walpost"), ["stop walpost.service"]);
+    assert_eq!(unit_requests(&system, "dpkg --remove walpost"), ["stop walpost.service walpost@*.service"]);
     system.shell(&format!("cmp /edited.toml {CONFIG}; test ! -e /usr/bin/walpost")).unwrap();
 
     system.shell("touch /var/lib/walpost/checkpoint; dpkg --purge walpost").unwrap();

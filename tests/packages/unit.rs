@@ -11,6 +11,7 @@ use crate::support::manual::{assert_valid, read};
 use crate::support::rig::{Rig, WALPOST};
 
 const UNIT: &str = "deploy/systemd/walpost.service";
+const TEMPLATE: &str = "deploy/systemd/walpost@.service";
 
 /// The highest exposure that `systemd-analyze security` may report, on its scale from 0 to 100.
 const MAX_EXPOSURE: u32 = 20;
@@ -30,6 +31,14 @@ fn unit_restarts_unless_an_operator_must_act() {
     assert_eq!(setting(&read(UNIT), "RestartPreventExitStatus"), codes.join(" "));
     // SIGHUP gives exit code 0.
     assert_eq!(setting(&read(UNIT), "Restart"), "always");
+}
+
+#[test]
+fn template_differs_from_the_unit_only_in_its_files() {
+    let template = read(TEMPLATE);
+    assert_eq!(setting(&template, "ExecStart"), "/usr/local/bin/walpost run -c /etc/walpost/relays/%i.toml");
+    let service = |unit: &str| unit.split_once("Documentation=").unwrap().1.replace("relays/%i", "walpost");
+    assert_eq!(service(&template), service(&read(UNIT)));
 }
 
 #[test]
@@ -53,11 +62,13 @@ fn log_lines_have_priorities_only_on_the_journal_stream() {
 fn systemd_accepts_the_unit_and_rates_it_as_hardened() {
     install(&[Need::SystemdAnalyze]).unwrap();
     let directory = Scratch::new("unit").unwrap();
-    let unit = directory.path().join("walpost.service");
-    // `verify` checks that the program exists.
-    fs::write(&unit, read(UNIT).replace("/usr/local/bin/walpost", &WALPOST)).unwrap();
-    // Without `--recursive-errors`, an unknown key does not fail the check.
-    output_of(Command::new("systemd-analyze").args(["verify", "--man=no", "--recursive-errors=no"]).arg(&unit));
-    let threshold = format!("--threshold={MAX_EXPOSURE}");
-    output_of(Command::new("systemd-analyze").args(["security", "--offline=true", &threshold]).arg(&unit));
+    for (source, name) in [(UNIT, "walpost.service"), (TEMPLATE, "walpost@orders.service")] {
+        let unit = directory.path().join(name);
+        // `verify` checks that the program exists.
+        fs::write(&unit, read(source).replace("/usr/local/bin/walpost", &WALPOST)).unwrap();
+        // Without `--recursive-errors`, an unknown key does not fail the check.
+        output_of(Command::new("systemd-analyze").args(["verify", "--man=no", "--recursive-errors=no"]).arg(&unit));
+        let threshold = format!("--threshold={MAX_EXPOSURE}");
+        output_of(Command::new("systemd-analyze").args(["security", "--offline=true", &threshold]).arg(&unit));
+    }
 }

@@ -34,6 +34,15 @@ config:
   log:
     format: json
 
+# Several relays in one release; see docs/several-relays.md. Each entry overrides the other values of this file for one
+# relay: maps are merged, and a list is replaced. By default, config.name is the entry's name, and config.source.slot is
+# that name after walpost_. If this is empty, the release has one relay.
+relays: {}
+#   eu:
+#     config: { source: { url: "postgres://walpost@postgres:5432/shop_eu" } }
+#   us:
+#     config: { source: { url: "postgres://walpost@postgres:5432/shop_us" } }
+
 secret:
   # An existing Secret. Its keys appear as files in /run/secrets/walpost, for settings such as source.password_file.
   name: ""

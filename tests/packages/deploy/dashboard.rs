@@ -26,6 +26,7 @@ fn queries() -> Vec<String> {
         for target in items(&panel["targets"]) {
             // A default value would hide a query without data.
             let query = target["expr"].as_str().unwrap().trim_end_matches(" or vector(0)");
+            let query = query.replace("$instance", ".+");
             queries.extend(jobs.iter().map(|job| query.replace("$job", job).replace("$__rate_interval", "1m")));
         }
     }
@@ -41,7 +42,8 @@ fn panels_read_existing_metrics_of_the_selected_relay_and_data_source() {
         for query in items(&panel["targets"]).map(|target| target["expr"].as_str().unwrap()) {
             assert_metrics_exist(query);
             let metrics = query.matches("walpost_").count() + query.matches("process_").count();
-            assert_eq!(query.matches(r#"{job="$job""#).count(), metrics, "{query}");
+            let of_selected = if panel["title"] == "Ready instances of each relay" { 0 } else { metrics };
+            assert_eq!(query.matches(r#"{job="$job", instance=~"$instance""#).count(), of_selected, "{query}");
         }
     }
 }

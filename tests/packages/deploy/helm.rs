@@ -171,6 +171,28 @@ fn packaged_chart_renders_poll_mode_with_every_value() {
 }
 
 #[test]
+#[ignore = "slow: installs Helm and kubernetes-validate"]
+fn each_relay_of_the_map_has_its_own_objects_and_the_shared_values() {
+    let page = read("docs/several-relays.md");
+    let values = blocks(&page, "yaml")[0].to_owned() + "    podMonitor: { enabled: false }\n";
+    let values = values + "serviceAccountName: shared\nserviceAccount: { create: true }\n";
+    let release = Release::checked(CHART, &values);
+    let all = |kind: &str| Vec::from_iter(release.0.iter().filter(|object| object["kind"] == kind));
+    let kinds = ["Deployment", "Job", "PodDisruptionBudget", "PodMonitor", "PrometheusRule", "ServiceAccount"];
+    assert_eq!(kinds.map(|kind| all(kind).len()), [2, 2, 1, 1, 1, 2]);
+    for (deployment, (name, replicas)) in all("Deployment").into_iter().zip([("eu", 2), ("us", 1)]) {
+        assert_eq!(deployment["metadata"]["name"], format!("orders-walpost-{name}"));
+        assert_eq!(deployment["spec"]["replicas"], replicas);
+        assert_eq!(deployment["spec"]["selector"]["matchLabels"]["app.kubernetes.io/component"], name);
+        let config = mounted_config(&deployment["spec"]["template"]);
+        for own in [format!("name = \"{name}\""), format!("slot = \"walpost_{name}\""), format!("/shop_{name}\"")] {
+            assert!(config.contains(&own), "{config}");
+        }
+        assert!(config.contains("kafka:9092") && config.contains("password_file"), "{config}");
+    }
+}
+
+#[test]
 #[ignore = "slow: installs Helm"]
 fn configuration_change_replaces_the_pods() {
     let pod = |setting| Release(yaml(&output_of(&mut helm(&["template", CHART, "--set", setting])))).pod().clone();
@@ -187,6 +209,10 @@ fn values_that_cannot_work_are_rejected() {
         ("config.checkpoint.store=file,config.checkpoint.path=/var/lib/walpost/checkpoint", "needs a volume"),
         ("serviceAccount.annotations.role=relay", "needs serviceAccount.create"),
         ("replicas=3", "replicas"),
+        ("relays.eu.replicas=3", "replicas"),
+        ("relays.EU.replicaCount=1", "EU"),
+        ("relays.eu.prometheusRule.enabled=true", "for the whole release"),
+        ("relays.eu.replicaCount=1,job.args={status}", "relays.NAME.job.args"),
     ] {
         let output = helm(&["template", CHART, "--set", setting]).output().unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);

@@ -57,8 +57,10 @@ fn stage(archive: &Path, root: &Path) -> Result<()> {
         copy(&archive.join(from), &root.join(to))?;
     }
     output_of(Command::new("gzip").arg("-9nr").arg(root.join("usr/share/man")))?;
-    let unit = read(&archive.join("deploy/systemd/walpost.service"))?.replace("/usr/local/bin/", "/usr/bin/");
-    write(&root.join("usr/lib/systemd/system/walpost.service"), unit)?;
+    for name in ["walpost.service", "walpost@.service"] {
+        let unit = read(&archive.join("deploy/systemd").join(name))?.replace("/usr/local/bin/", "/usr/bin/");
+        write(&root.join("usr/lib/systemd/system").join(name), unit)?;
+    }
     let docs = root.join("usr/share/doc/walpost");
     for document in DOCUMENTS.iter().chain([&SBOM]) {
         copy(&archive.join(document), &docs.join(document))?;

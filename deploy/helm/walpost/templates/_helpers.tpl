@@ -6,6 +6,9 @@
 {{- define "walpost.selector" -}}
 app.kubernetes.io/name: walpost
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- with .Relay }}
+app.kubernetes.io/component: {{ quote . }}
+{{- end }}
 {{- end -}}
 
 {{- define "walpost.labels" -}}

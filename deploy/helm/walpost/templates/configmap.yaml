@@ -1,3 +1,6 @@
+{{ include "walpost.forEachRelay" (dict "root" . "name" "walpost.configMaps") }}
+
+{{- define "walpost.configMaps" }}
 {{- $name := include "walpost.name" . -}}
 {{- with lookup "v1" "ConfigMap" .Release.Namespace $name }}
 # Pods of chart 0.2.0 mount this, so it stays unchanged. Delete it once they are gone.
@@ -21,4 +24,5 @@ metadata:
   annotations: { helm.sh/resource-policy: keep }
 data:
   README: Uninstalling leaves the replication slot, which fills the database's disk. See docs/removal.md.
+{{- end }}
 {{- end }}

@@ -1,3 +1,6 @@
+{{ include "walpost.forEachRelay" (dict "root" . "name" "walpost.deployment") }}
+
+{{- define "walpost.deployment" }}
 {{- $isPolling := include "walpost.isPolling" . -}}
 {{- $shared := include "walpost.sharedSettings" . -}}
 {{- $checkpoint := include "walpost.unmountedCheckpoint" . -}}
@@ -80,3 +83,4 @@ spec:
             timeoutSeconds: 3
       volumes:
         {{- include "walpost.volumes" . | nindent 8 }}
+{{- end }}

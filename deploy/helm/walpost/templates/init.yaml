@@ -1,3 +1,6 @@
+{{ include "walpost.forEachRelay" (dict "root" . "name" "walpost.initJob") }}
+
+{{- define "walpost.initJob" }}
 {{- if (.Values.init).enabled -}}
 {{- $args := prepend (.Values.init.args | default list) "init" -}}
 {{- $hook := "pre-install,pre-upgrade" -}}
@@ -11,4 +14,5 @@
   {{- if not (lookup "v1" "ServiceAccount" .Release.Namespace $account) }}{{ $account = "default" }}{{ end -}}
 {{- end -}}
 {{ include "walpost.job" (dict "root" . "values" .Values.init "args" $args "suffix" "init" "hook" $hook "account" $account) }}
+{{- end }}
 {{- end }}

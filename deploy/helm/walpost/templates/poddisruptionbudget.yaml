@@ -1,3 +1,6 @@
+{{ include "walpost.forEachRelay" (dict "root" . "name" "walpost.disruptionBudget") }}
+
+{{- define "walpost.disruptionBudget" }}
 {{- if gt (int .Values.replicaCount) 1 -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -11,4 +14,5 @@ spec:
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "walpost.selector" . | nindent 6 }}
+{{- end }}
 {{- end }}

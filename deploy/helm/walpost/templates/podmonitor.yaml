@@ -1,3 +1,6 @@
+{{ include "walpost.forEachRelay" (dict "root" . "name" "walpost.podMonitor") }}
+
+{{- define "walpost.podMonitor" }}
 {{- if .Values.podMonitor.enabled -}}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -6,7 +9,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- merge (include "walpost.labels" . | fromYaml) .Values.podMonitor.labels | toYaml | nindent 4 }}
 spec:
-  # The job label defaults to NAMESPACE/NAME, so each release has its own job, as the alerts and the dashboard expect.
+  # The job label defaults to NAMESPACE/NAME, so each relay has its own job, which the alerts then name.
   selector:
     matchLabels: {{- include "walpost.selector" . | nindent 6 }}
   podMetricsEndpoints:
@@ -17,4 +20,5 @@ spec:
       authorization:
         credentials: { name: {{ quote $.Values.secret.name }}, key: {{ quote . }} }
       {{- end }}
+{{- end }}
 {{- end }}

@@ -7,7 +7,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "walpost.name" . }}
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- merge (include "walpost.labels" . | fromYaml) .Values.prometheusRule.labels | toYaml | nindent 4 }}
+  labels: {{- merge (include "walpost.labels" (pick . "Release" "Chart") | fromYaml) .Values.prometheusRule.labels | toYaml | nindent 4 }}
 spec:
   groups:
     {{- range $groups }}

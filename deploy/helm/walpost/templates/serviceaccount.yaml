@@ -1,3 +1,6 @@
+{{ include "walpost.forEachRelay" (dict "root" . "name" "walpost.serviceAccounts") }}
+
+{{- define "walpost.serviceAccounts" }}
 {{- if (.Values.serviceAccount).create }}
 {{- $name := include "walpost.serviceAccount" . }}
 {{- $accounts := dict $name dict }}
@@ -7,6 +10,9 @@
   {{- $_ := set $accounts (print $name "-init") $hook }}
 {{- end }}
 {{- range $account, $annotations := $accounts }}
+{{- /* Several relays can share one account. */}}
+{{- if not (hasKey $.Rendered $account) }}
+{{- $_ := set $.Rendered $account true }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -16,6 +22,8 @@ metadata:
   labels: {{- include "walpost.labels" $ | nindent 4 }}
   annotations: {{ merge $annotations ($.Values.serviceAccount.annotations | default dict) | toJson }}
 {{- end }}
+{{- end }}
 {{- else if (.Values.serviceAccount).annotations }}
 {{- fail "serviceAccount.annotations needs serviceAccount.create" }}
+{{- end }}
 {{- end }}
