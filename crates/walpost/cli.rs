@@ -19,6 +19,7 @@ mod pause;
 mod reference;
 mod repair;
 mod setup;
+mod status;
 #[cfg(test)]
 mod suggested_commands;
 mod tables;
@@ -66,10 +67,13 @@ Examples:
 To read the manual, or to look up a code, run: walpost man --read PAGE_OR_CODE
 For exit codes and JSON fields, run: walpost config cli";
 
-/// Publishes a PostgreSQL transactional outbox to Kafka, other brokers or webhooks, from the WAL or by polling.
+const ABOUT: &str =
+    "Publishes a PostgreSQL transactional outbox to Kafka, other brokers or webhooks, from the WAL or by polling";
+
+/// The command line.
 #[derive(Debug, Parser)]
-#[command(name = "walpost", version, propagate_version = true, after_long_help = EXAMPLES)]
-#[command(help_template = help::template())]
+#[command(name = "walpost", version, propagate_version = true, about = ABOUT)]
+#[command(before_long_help = ABOUT, after_long_help = EXAMPLES, help_template = help::template())]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -108,7 +112,10 @@ enum Command {
     /// Queries the database for the slot, checkpoint and publication, and queries the running relay at http.listen.
     /// Prints its verdict, each problem, the outbox and what waits. Works while the relay is stopped, and changes
     /// nothing.
-    Status(Status),
+    ///
+    /// If -c names a directory, or --url a database with several relays, it prints one line for each relay, and exits
+    /// with 10 if any is unhealthy. See `walpost man --read several-relays`.
+    Status(status::Status),
     /// Wait until all earlier events are out; exits with 9 on a timeout
     ///
     /// Returns once every event that was committed before the call is published, filtered, dropped or erased. Exits
@@ -282,24 +289,6 @@ struct Check {
 
 fn detail(is_verbose: bool) -> Detail {
     if is_verbose { Detail::Full } else { Detail::Short }
-}
-
-#[derive(Debug, Args)]
-struct Status {
-    #[command(flatten)]
-    target: RelayChoice,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-    /// Also print each note, each repeated finding, the relay's version and objects, the slot and the checkpoint
-    #[arg(long, conflicts_with_all = ["json", "watch"])]
-    verbose: bool,
-    /// Show the running relay's status page until Ctrl-C
-    ///
-    /// Queries the relay at http.listen every two seconds, and does not connect to the database. Shows the relay's
-    /// state, open dead letters, throughput, lag and topics. See `walpost man --read monitoring#status-page`.
-    #[arg(long, conflicts_with_all = ["json", "url"])]
-    watch: bool,
 }
 
 /// Parses a number with a unit, such as `90s`.
@@ -497,13 +486,7 @@ fn perform(command: Command) -> Exit {
         Command::Reconcile(reconcile) => with_options(Purpose::Sending, reconcile.into_options(), commands::reconcile),
         #[cfg(feature = "kafka")]
         Command::Shadow(shadow) => with_options(Purpose::Sending, shadow.into_options(), commands::shadow),
-        Command::Status(Status { target, watch: true, .. }) => {
-            without_database(Purpose::Watching, &target.config, commands::watch)
-        }
-        Command::Status(Status { target, json, verbose, .. }) => {
-            let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
-            target.run(|settings| commands::status(settings, form, detail(verbose)))
-        }
+        Command::Status(status) => status.perform(),
         Command::Wait(wait) => wait.target.run(|settings| commands::wait(settings, wait.timeout, wait.ignored())),
         Command::Pause(pause) => pause.target.run(|settings| commands::pause(settings, pause.options())),
         Command::Resume(resume) => resume.target.run(|settings| commands::resume(settings, resume.options())),

@@ -72,7 +72,7 @@ pub(crate) use replay::{Replay, Request as ReplayRequest, replay};
 pub(crate) use run::{drain, run};
 #[cfg(feature = "kafka")]
 pub(crate) use shadow::{Shadow, shadow};
-pub(crate) use status::{StatusFormat, status, watch};
+pub(crate) use status::{StatusFormat, several as several_relays, status, watch};
 pub(crate) use tail::{Tail, tail};
 pub(crate) use wait::{Ignored, wait};
 use walpost_core::codes;

@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 #[cfg(feature = "kafka")]
-pub(crate) use kafka::{foreign_headers, read_error, topic_reader};
+pub(crate) use kafka::{foreign_headers, read_error, topic_reader, without_headers};
 pub(crate) use report::{Difference, Kind, Report};
 use serde::Serialize;
 use walpost_core::record::Record;
+use walpost_core::router::shape::Shape;
 use walpost_core::trace::{TRACEPARENT, TraceParent};
 use walpost_events::volatile;
 use walpost_sink::Stored;
@@ -177,4 +178,10 @@ pub(crate) fn hash(value: impl Hash) -> u64 {
 pub(crate) fn known_topics(settings: &Settings, named: &[String]) -> Vec<String> {
     let fixed = settings.all_outboxes().iter().flat_map(|outbox| outbox.router.named_topics());
     fixed.map(str::to_owned).chain(named.iter().cloned()).collect()
+}
+
+/// Returns the names of the headers that no comparison includes, because a row has them only in the WAL.
+pub(crate) fn position_headers(settings: &Settings) -> Vec<String> {
+    let shapes = settings.all_outboxes().iter().map(|outbox| &outbox.router.mapping().shape);
+    shapes.flat_map(Shape::position_headers).map(str::to_owned).collect()
 }

@@ -9,6 +9,7 @@
 
 mod body;
 mod characters;
+mod conditions;
 mod constant_headers;
 pub(crate) mod contract_files;
 pub(crate) mod description;

@@ -119,8 +119,31 @@ impl Report {
 
     /// Returns the state in a few words.
     pub(crate) fn headline(&self) -> String {
+        let verdict = self.verdict();
+        let remarks = self.remarks();
+        let conjunction = if self.is_healthy() { "but" } else { "and" };
+        if remarks.is_empty() {
+            return verdict.to_owned();
+        }
+        format!("{verdict}, {conjunction} {}", remarks.join(", and "))
+    }
+
+    /// Returns the start of the headline.
+    pub(crate) fn verdict(&self) -> &str {
         let errors = problems::count(&self.findings, Severity::Error);
         let is_blind = self.errors().any(|error| error.code == codes::STATUS_LIMITED);
+        match &self.state {
+            _ if errors == 1 && is_blind => "unknown",
+            _ if errors > 0 => "unhealthy",
+            Some(state) => state,
+            None if self.pauses.relay.is_some() => "paused",
+            None => "healthy",
+        }
+    }
+
+    /// Returns what the headline adds to the verdict.
+    pub(crate) fn remarks(&self) -> Vec<String> {
+        let errors = problems::count(&self.findings, Severity::Error);
         let mut remarks = Vec::from_iter(self.events.failure_remark());
         if self.pauses.relay.is_none() && !self.pauses.topics.is_empty() {
             let count = self.pauses.topics.len() as u64;
@@ -136,14 +159,7 @@ impl Report {
                 warnings => remarks.push(format!("it has {}", counted(warnings, "warning"))),
             }
         }
-        let (state, conjunction) = match &self.state {
-            _ if errors == 1 && is_blind => ("unknown", "and"),
-            _ if errors > 0 => ("unhealthy", "and"),
-            Some(state) => (state.as_str(), "and"),
-            None if self.pauses.relay.is_some() => ("paused", "and"),
-            None => ("healthy", "but"),
-        };
-        if remarks.is_empty() { state.to_owned() } else { format!("{state}, {conjunction} {}", remarks.join(", and ")) }
+        remarks
     }
 
     /// Returns whether the relay publishes, and has no error.

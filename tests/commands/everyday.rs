@@ -2,13 +2,17 @@
 
 mod answers;
 mod changes;
+mod filters;
 mod hints;
 mod later_years;
 mod neighbours;
 mod on_call;
 mod pausing;
+mod positions;
+mod recipes;
 mod removal;
 mod setup;
+mod several_relays;
 mod templates;
 mod terminal;
 

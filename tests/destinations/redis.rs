@@ -33,6 +33,29 @@ fn crash_stores_nothing_twice() {
 }
 
 #[test]
+fn named_fields_are_written_in_order_and_reconciled() {
+    let (mut shop, server) = shop_and_server("");
+    shop.set(
+        SECTION,
+        "fields",
+        "{ type = 'header:event_type', payload = 'value', outbox_id = 'id', none = 'header:x' }",
+    );
+    shop.write(1, "1");
+    shop.catch_up().assert_success();
+    let entries: Vec<(String, Vec<String>)> = server.query(0, &format!("XRANGE {TOPIC} - +")).unwrap();
+    let id = shop.rig.value("SELECT message_id FROM outbox");
+    assert_eq!(entries[0].1, ["type", "Changed", "payload", "1", "outbox_id", &id]);
+    shop.call("reconcile --since 1h").assert_success();
+
+    shop.set(SECTION, "fields", "{ payload = 'value' }");
+    shop.call("reconcile --since 1h").assert_said(3, &["[config_conflict] … identifies the event"]);
+    shop.set(SECTION, "fields", "{ outbox_id = 'id' }");
+    shop.call("config check").assert_said(3, &["no field would have the event's payload"]);
+    shop.set(SECTION, "fields", "{ payload = 'body' }");
+    shop.call("config check").assert_said(3, &["is not id, topic, key, value or header:NAME"]);
+}
+
+#[test]
 fn duplicate_of_an_entry_that_the_replica_lacks_does_not_count_as_delivered() {
     let mut server = Redis::start(Nodes::Replicated, "").unwrap();
     let mut shop = Shop::open("wal", &server, server.port());

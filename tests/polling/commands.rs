@@ -74,7 +74,6 @@ fn features_of_wal_mode_are_refused_by_name() {
         &["run", "--until", "0/1"],
         &["init", "--with-outbox", "--partitioned"],
         &["dlq", "unmark", "--all"],
-        &["dlq", "list", "--topic", "t"],
     ] {
         let ended = rig.call(command);
         assert!(ended.code() == Some(2) && ended.log.contains("needs_wal_mode"), "{command:?}: {}", ended.log);

@@ -41,6 +41,10 @@ impl Predicate {
         !matches!(self, Self::Table(_)) && !self.select(&["message".to_owned()]).is_empty()
     }
 
+    pub(crate) fn may_pass_any(&self, tables: &[String]) -> bool {
+        self.select(tables).iter().any(|selected| tables.iter().any(|table| table.eq_ignore_ascii_case(selected)))
+    }
+
     fn select(&self, captured: &[String]) -> Vec<String> {
         match self {
             Self::All | Self::Unknown => captured.to_vec(),

@@ -5,16 +5,17 @@ use walpost_core::router::{FormerName, Mapping};
 
 use super::draft::{Draft, Heading};
 use super::option_map::OptionMap;
-use super::outboxes::Predicate;
+use super::outboxes::{Plan, Predicate};
 use super::section::Section;
 use super::text::{Reference, has_reference, literal};
 use super::version::Version;
-use super::{insert_header, messages};
+use super::{insert_header, messages, tables};
 use crate::options::{self, Support, TRANSFORMS};
 
 pub(crate) const PLACEMENT: &str = "table.fields.additional.placement";
 pub(crate) const EVENT_ROUTER: &str = "io.debezium.transforms.outbox.EventRouter";
 const UNREAD_TYPE: &str = "table.field.event.type";
+const FILTER: &str = "org.apache.kafka.connect.transforms.Filter";
 const REGEX_ROUTER: &str = "org.apache.kafka.connect.transforms.RegexRouter";
 
 /// One outbox event router in the chain.
@@ -72,6 +73,9 @@ pub(crate) fn chain(
             messages::omit_options(alias, &own, draft);
         } else if class.trim() == insert_header::CLASS {
             insert_header::import(alias, &own, header_converter.as_deref(), &mut chain);
+        } else if class.trim() == FILTER && misses_outboxes(&own, &predicates, options, prefix, &chain) {
+            let why = "its predicate matches no outbox, and walpost sends no heartbeats or other records.";
+            draft.omit(Heading::Needless, &format!("transforms.{alias}.type"), &class, why);
         } else if let Some(rename) = rename(alias, (&class, &own), &chain.routings, draft) {
             chain.routings.iter_mut().for_each(|routing| routing.rename = Some(rename.clone()));
         } else {
@@ -92,6 +96,40 @@ fn passes_messages(own: &OptionMap, predicates: &OptionMap, prefix: &str, delimi
     let is_negated = own.get("negate").is_some_and(|negate| negate.eq_ignore_ascii_case("true"));
     let predicate = Predicate::new(option("type"), option("pattern"), is_negated, prefix, delimiter);
     !matches!(predicate, Predicate::Unknown) && predicate.may_pass_messages()
+}
+
+/// Returns whether a transformation certainly receives no event. `earlier` has the transformations before it.
+fn misses_outboxes(
+    own: &OptionMap,
+    predicates: &OptionMap,
+    options: &OptionMap,
+    prefix: &str,
+    earlier: &Chain,
+) -> bool {
+    let Some(name) = own.get("predicate") else { return false };
+    let option = |option: &str| predicates.get(&format!("{name}.{option}")).unwrap_or_default();
+    let is_negated = own.get("negate").is_some_and(|negate| negate.trim().eq_ignore_ascii_case("true"));
+    if !option("type").ends_with("TopicNameMatches") || is_negated || has_reference(option("pattern")) {
+        return false;
+    }
+    let pattern = option("pattern").trim_start_matches('^');
+    if pattern.trim_start_matches(".*").replace('\\', "").starts_with("__debezium-heartbeat") && !pattern.contains('|')
+    {
+        return true;
+    }
+    // A router, or an unknown transformation, can give a record any topic.
+    if !earlier.routings.is_empty() || !earlier.undecided.is_empty() {
+        return false;
+    }
+    let listed = tables::listed(options.get("table.include.list").unwrap_or_default());
+    let plan = Plan::new(&listed, &[&Predicate::All], options);
+    let outboxes = plan.tables.concat();
+    let delimiter = options.get("topic.delimiter").unwrap_or(".");
+    let predicate = Predicate::new(option("type"), pattern, false, prefix, delimiter);
+    !outboxes.is_empty()
+        && listed.patterns.is_empty()
+        && !predicate.may_pass_messages()
+        && !predicate.may_pass_any(&outboxes)
 }
 
 /// Imports a `RegexRouter`, if it is the first one after these routers and applies to every record.

@@ -17,6 +17,10 @@ enum Line {
 }
 
 impl Section {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn comment(&mut self, text: &str) {
         self.0.push(Line::Comment(text.to_owned()));
     }

@@ -134,8 +134,10 @@ impl JetStream {
         }
         // A stream without a leader looks like a missing one, so only the list of streams proves anything.
         match self.session.streams_of(subject).await.map(|mut names| names.pop()) {
-            Ok(None) => refusal(ErrorKind::RouteClosed, subject, "no stream has this subject")
-                .hint("create a stream for it, or add the subject to one"),
+            Ok(None) => refusal(ErrorKind::RouteClosed, subject, "no stream has this subject").hint(
+                "create a stream for it, or add the subject to one; until then, a subscriber without JetStream \
+                     receives each attempt",
+            ),
             Ok(Some(stream)) => refusal(ErrorKind::Temporary, subject, &format!("the stream {stream} did not answer"))
                 .hint("check that it has a leader"),
             Err(error) if error.kind == ErrorKind::Unreachable => error,

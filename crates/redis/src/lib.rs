@@ -52,6 +52,16 @@ const KEYS: &[Key] = &[
     },
     PARTITIONS_KEY,
     Key {
+        name: "fields",
+        value: ValueType::Section,
+        is_required: false,
+        samples: [r#"{ outbox_id = "id", type = "header:eventType", payload = "value" }"#, r#"{ data = "value" }"#],
+        doc: &[
+            "The fields of each entry, in this order. Each has its own name, and takes `id`, `topic`, `key`, `value` or",
+            "`header:NAME`. One must take `value`. By default, an entry has all of those, under those names.",
+        ],
+    },
+    Key {
         name: "max_age_ms",
         value: ValueType::Millis { default: 0, max: 315_360_000_000 },
         is_required: false,

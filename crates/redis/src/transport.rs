@@ -3,6 +3,7 @@
 mod check;
 mod classify;
 mod entry;
+mod fields;
 mod link;
 mod online_replicas;
 mod options;
@@ -42,7 +43,7 @@ impl Destination for Options {
     }
 
     fn validate(&self, message: &Message) -> Result<(), SendError> {
-        entry::validate(message)
+        entry::validate(message, self.fields.as_ref())
     }
 
     /// A promoted replica has the ID of its former primary as `master_replid2`, which is otherwise all zeros.
@@ -154,12 +155,13 @@ impl Connection for Streams {
 
     fn send_run(self: Arc<Self>, first: Message, later: Vec<Message>) -> Pending<usize> {
         Box::pin(async move {
-            entry::validate(&first)?;
-            let mut arguments = entry::arguments(&first);
+            let fields = self.options.fields.as_ref();
+            entry::validate(&first, fields)?;
+            let mut arguments = entry::arguments(&first, fields);
             let mut run = vec![first];
             for message in later {
-                arguments += entry::arguments(&message);
-                if arguments > writer::SCRIPT_ARGUMENTS || entry::validate(&message).is_err() {
+                arguments += entry::arguments(&message, fields);
+                if arguments > writer::SCRIPT_ARGUMENTS || entry::validate(&message, fields).is_err() {
                     break;
                 }
                 run.push(message);

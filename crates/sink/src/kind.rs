@@ -181,8 +181,9 @@ pub const TLS_KEYS: &[Key] = &[
     },
 ];
 
-/// No key can have this name.
+/// No key can have these names.
 const NAMED_HEADERS: &str = "named headers";
+const ORDER: &str = "order of keys";
 
 /// The values of a section, by name. The reader has checked their types, and added the defaults of the numbers.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -221,6 +222,20 @@ impl Values {
     /// Returns the names and values of a nested section.
     pub fn section(&self, name: &str) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().filter_map(move |(key, value)| Some((key.strip_prefix(name)?.strip_prefix('.')?, value.as_str())))
+    }
+
+    /// Adds the names of the values of the nested sections, in the order of the file.
+    pub fn set_order(&mut self, names: &[&str]) {
+        self.0.insert(ORDER.to_owned(), names.join("\n"));
+    }
+
+    /// Like [`section`](Self::section), in the order from [`set_order`](Self::set_order).
+    #[must_use]
+    pub fn ordered_section(&self, name: &str) -> Vec<(&str, &str)> {
+        let order = self.text(ORDER).unwrap_or_default();
+        let mut values = Vec::from_iter(self.section(name));
+        values.sort_by_cached_key(|(inner, _)| order.lines().position(|key| key == format!("{name}.{inner}")));
+        values
     }
 
     /// Returns the paths in the [`TLS_KEYS`].

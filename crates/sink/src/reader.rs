@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
+use walpost_core::problem::Problem;
+use walpost_core::record::Record;
 
 use crate::Pending;
 
@@ -14,6 +16,14 @@ pub trait Reader: Send + Sync {
 
     /// Returns what the server may have removed from a topic, or `None` if the topic does not exist.
     fn removals(self: Arc<Self>, topic: String) -> Pending<Option<Removals>>;
+
+    /// Returns why the stored messages cannot be matched with their events, if the configuration prevents that.
+    fn obstacle(&self) -> Option<Problem> {
+        None
+    }
+
+    /// Removes the parts of a record that the configuration leaves out of its message.
+    fn remove_unstored_parts(&self, _: &mut Record) {}
 }
 
 /// A stored message, turned back into a record.

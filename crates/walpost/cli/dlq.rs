@@ -32,6 +32,11 @@ Examples:
   walpost dlq replay --key order-7 --yes             request the replay
   walpost dlq replay --reason 'too large' --yes      replay all oversized rows and the rows parked behind them";
 
+const DROP_EXAMPLES: &str = "\
+Examples:
+  walpost dlq drop --id 7 --yes                            drop one dead letter
+  walpost dlq drop --topic codes --committed-before 10m    preview dropping the stale events of a waiting topic";
+
 /// Adds the command's default to the help of `--state`.
 fn state_help(default: &str) -> impl FnOnce(Arg) -> Arg {
     let help = format!("By state [default: {default}]");
@@ -95,7 +100,7 @@ pub(super) enum Dlq {
     /// Marks dead letters to be dropped. The relay then publishes the rows that are parked behind them, unless you drop
     /// those too, for example with --key. Without --yes, the command only shows a preview.
     /// In poll mode, it deletes the outbox rows. Exits with 5 if the relay has sent an event, or may still do so.
-    #[command(mut_arg("state", state_help("unmarked; with --id or --key also replay")))]
+    #[command(after_long_help = DROP_EXAMPLES, mut_arg("state", state_help("unmarked; with --id or --key also replay")))]
     Drop(Marking),
     /// Cancel replay or drop requests that the relay has not processed yet
     ///
@@ -194,6 +199,10 @@ struct FilterArgs {
     /// Dead-lettered before this time, date or age
     #[arg(long, value_name = "TIME")]
     until: Option<Time>,
+    /// Committed before this time, date or age
+    #[arg(long, value_name = "TIME")]
+    #[arg(long_help = "Committed before this time, date or age; in poll mode, it goes by the time column")]
+    committed_before: Option<Time>,
     /// Select at most this many
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
@@ -276,7 +285,8 @@ impl FilterArgs {
     fn has_filter(&self) -> bool {
         let lists = !self.id.is_empty() || !self.cause.is_empty() || !self.state.is_empty();
         let texts = [&self.topic, &self.key, &self.reason].into_iter().any(Option::is_some);
-        lists || texts || self.outbox.is_some() || self.since.is_some() || self.until.is_some()
+        let times = [self.since, self.until, self.committed_before].iter().any(Option::is_some);
+        lists || texts || times || self.outbox.is_some()
     }
 
     fn filter(self, states: &[State]) -> Filter {
@@ -291,6 +301,7 @@ impl FilterArgs {
             states: if typed.is_empty() { states.to_vec() } else { typed },
             since: self.since.map(|time| time.0),
             until: self.until.map(|time| time.0),
+            committed_before: self.committed_before.map(|time| time.0),
             limit: self.limit,
             ..Filter::default()
         }

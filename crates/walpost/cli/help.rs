@@ -9,7 +9,7 @@ const UNLIMITED_WIDTH: usize = 200;
 
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Set up", &["config", "import", "init", "check", "contract"]),
-    ("Publish", &["run", "wait", "pause"]),
+    ("Publish", &["run", "wait", "pause", "resume"]),
     ("Inspect", &["status", "tail", "explain", "history", "reconcile", "shadow"]),
     ("Recover", &["dlq", "replay", "repair", "checkpoint"]),
     ("Clean up", &["prune", "archive", "remove"]),
@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
 /// Returns the template of the main help, whose short form fits on one screen.
 pub(super) fn template() -> String {
     let commands = super::Command::augment_subcommands(Command::new("walpost"));
-    let mut template = "{about}\n{usage-heading} {usage} | completions <SHELL> | --help | --version\n".to_owned();
+    let mut template = "{before-help}{usage-heading} {usage} | completions <SHELL> | --help | --version\n".to_owned();
     let width = Term::stdout().size_checked().map_or(UNLIMITED_WIDTH, |(_, columns)| columns.into());
     for (mut heading, names) in GROUPS {
         for command in names.iter().filter_map(|name| commands.find_subcommand(name)) {
@@ -31,7 +31,7 @@ pub(super) fn template() -> String {
             heading = "";
         }
     }
-    template + "To write your first configuration, run: walpost config new --layout debezium --url URL{after-help}"
+    template + "To publish an outbox, start with: walpost config new --layout debezium --url URL{after-help}"
 }
 
 #[cfg(test)]
@@ -43,9 +43,8 @@ mod tests {
     #[test]
     fn each_visible_command_has_a_group() {
         for command in crate::cli::Cli::command().get_subcommands() {
-            // These two have no line of their own, so that the help fits.
-            let is_mentioned =
-                ["resume", "completions"].contains(&command.get_name()) && template().contains(command.get_name());
+            // It has no line of its own, so that the help fits.
+            let is_mentioned = command.get_name() == "completions" && template().contains(command.get_name());
             let is_listed = is_mentioned || GROUPS.iter().any(|(_, names)| names.contains(&command.get_name()));
             assert_ne!(is_listed, command.is_hide_set(), "{}", command.get_name());
         }

@@ -25,7 +25,7 @@ pub(super) struct RelayChoice {
     pub(super) url: Option<String>,
     /// With --url, the name, slot or polled table of one of several relays
     #[arg(long, value_name = "NAME", requires = "url", hide_short_help = true)]
-    relay: Option<String>,
+    pub(super) relay: Option<String>,
 }
 
 impl RelayChoice {
@@ -47,11 +47,21 @@ impl RelayChoice {
             }
             return inspecting(&self.config, command);
         };
-        finish(async {
-            let settings = relays::settings(url, self.relay.as_deref()).await?;
-            let shown = commands::without_passwords(url).unwrap_or_else(|| "URL".to_owned());
-            hint::set_database(&quoted(&shown), &quoted(self.relay.as_deref().unwrap_or(settings.name())));
-            reporting_waits(settings, command).await
-        })
+        finish(run_with_url(url, self.relay.as_deref(), command))
     }
+}
+
+/// Runs a command for the relay with this name, or for the only one in the database.
+pub(super) async fn run_with_url<F: Future<Output = Outcome>>(
+    url: &str,
+    relay: Option<&str>,
+    command: impl FnOnce(Settings) -> F,
+) -> Outcome {
+    let settings = relays::settings(url, relay).await?;
+    hint::set_database(&quoted(&shown_url(url)), &quoted(relay.unwrap_or(settings.name())));
+    reporting_waits(settings, command).await
+}
+
+pub(super) fn shown_url(url: &str) -> String {
+    commands::without_passwords(url).unwrap_or_else(|| "URL".to_owned())
 }

@@ -110,6 +110,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let request = Request {
         deduplicates: matches!(options.sink, NewSink::Other(kind) if kind.has_deduplication_id),
         is_slowed_by_keys: matches!(options.sink, NewSink::Other(kind) if *kind == walpost_pubsub::KIND),
+        has_subjects: matches!(options.sink, NewSink::Other(kind) if *kind == walpost_nats::KIND),
         slot: slot(&sql, found.as_ref().map(|(name, _)| name)).await?,
         has_password: url != given,
         schema: schemas.first().map_or("public", String::as_str),

@@ -266,14 +266,15 @@ fn unreadable(admin: &AnyDlqAdmin, filter: &Filter) -> Vec<Unreadable> {
         reason,
         causes,
         states: _,
-        since,
-        until,
+        since: _,
+        until: _,
+        committed_before: _,
         limit: _,
         is_by_key: _,
         event_id: _,
     } = filter;
     let texts = [topic, key, reason].into_iter().any(Option::is_some);
-    if texts || outbox.is_some() || !causes.is_empty() || since.is_some() || until.is_some() {
+    if texts || outbox.is_some() || !causes.is_empty() || filter.has_time_bound() {
         return Vec::new();
     }
     let is_selected = |entry: &Unreadable| ids.is_empty() || ids.contains(&entry.id);
@@ -325,6 +326,7 @@ async fn show(
     if let Some(mut rows) = rows {
         entry = fetch_row(&mut rows, id, entry).await?;
     }
+    let payload_bytes = entry.record.as_ref().and_then(|record| record.value.as_ref()).map_or(0, |value| value.len());
     if let Some(masking) = masking::Masking::announce(settings, &entry.table) {
         entry = masking.dead_letter(entry);
     }
@@ -334,7 +336,7 @@ async fn show(
     parked::read_own_routes(settings, admin, std::slice::from_mut(&mut listed)).await;
     match form {
         DlqFormat::Text => {
-            for line in show::lines(settings, &listed, &entry) {
+            for line in show::lines(settings, &listed, &entry, payload_bytes) {
                 output::report(line);
             }
             if suggests_correction {
@@ -393,8 +395,8 @@ fn validate_marking(marking: &Marking) -> Result<(), CommandError> {
     let is_ended = |state: &State| !State::OPEN.contains(state);
     let problem = if !marking.is_limited {
         Problem::new(codes::DLQ_SELECTION_MISSING, "no dead letters are selected").hint(
-            "select them with --id, --key, --outbox, --topic, --reason, --cause, --state, --since or --until, or \
-                   pass --all",
+            "select them with --id, --key, --outbox, --topic, --reason, --cause, --state, --since, --until or \
+             --committed-before, or pass --all",
         )
     } else if marking.filter.states.iter().any(is_ended) {
         Problem::new(codes::DLQ_ENTRY_ENDED, "cannot mark dead letters that were already sent or dropped")
@@ -469,7 +471,8 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, settings: &Settings, au
     }
     // Compute the hints before marking, because the relay may send or drop the dead letters immediately.
     let mut hints = hints(admin, &affected, mark, keeps_order).await?;
-    if mark == Mark::Drop {
+    // A drop by age is meant for deferred events.
+    if mark == Mark::Drop && selection.filter.committed_before.is_none() {
         hints.extend(deferred::drop_warning(admin, &selection.filter).await?);
     }
     if !is_meant {

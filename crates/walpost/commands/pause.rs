@@ -89,6 +89,9 @@ pub(crate) async fn pause(settings: Settings, options: Pausing) -> Outcome {
     if !options.topics.is_empty() {
         print_limits(&sql, &settings).await?;
     }
+    if let Some(others) = relays::others_running(&sql, &settings).await? {
+        report!("{others}");
+    }
     output::report(resume_hint(options.topics.first().map(String::as_str)));
     Ok(Exit::Success)
 }

@@ -30,6 +30,7 @@ use crate::operations::history::Audit;
 use crate::operations::monitoring::delivery::{Unsettled, Watch};
 use crate::operations::monitoring::slot_copy;
 use crate::operations::reconfiguring::{added_outboxes, publisher};
+use crate::operations::relays;
 use crate::operations::rows::discarded;
 use crate::operations::setting_up::polled::Polled;
 use crate::operations::setting_up::setup::refuse_foreign_code;
@@ -62,8 +63,7 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     let has_slot = has_idle_slot(sql, settings).await?;
     let deletes = removal.deletes().await?;
     if !has_slot && deletes.is_empty() && !settings.is_polling() {
-        report!("The relay {:?} has no slot and no progress in this database", settings.name());
-        return print_rest(settings, &removal).await;
+        return remove_again(settings, &removal, options.yes).await;
     }
     let slot = if has_slot { format!("the {} and ", removal.source) } else { String::new() };
     let database = settings.connection().database();
@@ -106,6 +106,7 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     }
     // A new relay with this slot or table must not start paused.
     Pauses::delete(sql, &removal.source).await?;
+    relays::forget(sql, settings).await?;
     sql.execute_batch(&deletes).await?;
     entry.finish(0).await;
     if settings.is_polling() {
@@ -115,6 +116,15 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     }
     report!("Done.");
     print_rest(settings, &removal).await
+}
+
+/// Handles a relay that was removed before, or never set up. Only its description can be left.
+async fn remove_again(settings: &Settings, removal: &Removal<'_>, is_meant: bool) -> Outcome {
+    report!("The relay {:?} has no slot and no progress in this database", settings.name());
+    if is_meant {
+        relays::forget(removal.session, settings).await?;
+    }
+    print_rest(settings, removal).await
 }
 
 /// Drops the trigger of each outbox that no other relay publishes. What the role cannot drop is in the SQL that follows.

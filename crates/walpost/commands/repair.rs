@@ -17,6 +17,7 @@ pub(crate) use deletes::accept_deletes;
 pub(crate) use restored::restore;
 
 use super::Outcome;
+use crate::compare;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::history::Audit;
@@ -79,6 +80,13 @@ async fn run(configured: &Settings, mut request: Repair, audit: &Audit<'_>) -> O
             return Ok(restored::end_without_fill());
         }
         request.fill.since = restored::start(&settings, &diagnosis, &request.fill).await?;
+    }
+    let may_go_back = request.fill.is_restored || diagnosis.state.start().is_none();
+    if may_go_back && let Some(header) = compare::position_headers(configured).first() {
+        complain!(
+            "note: filled events lack the header {header:?}, and its values can go back after a restore, a move or a \
+             failover that has lost transactions. Reset each consumer that discards lower values, or it loses events"
+        );
     }
     match request.way {
         None => show::report(&settings, &diagnosis, &request).await,

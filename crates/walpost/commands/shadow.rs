@@ -93,7 +93,8 @@ async fn watch<'a>(settings: &Settings, options: &'a Shadow) -> Result<Tally<'a>
     let hides_values = settings.pipelines().any(|(_, pipeline)| pipeline.redactor.is_some());
     let tally = Tally::new(repair::now(&sql).await?, topics, Excerpts { options, hides_values }, partitioner);
     let preview = Preview::new(settings.all_outboxes().clone());
-    let mut watcher = Watcher { sql, slot, preview, reader, tally, limit: options.events };
+    let position_headers = compare::position_headers(settings);
+    let mut watcher = Watcher { sql, slot, preview, reader, tally, position_headers, limit: options.events };
     let mut stop = Stop::listen().map_err(|error| system_error(&error))?;
     let seconds = options.duration.as_secs_f64();
     complain!(
@@ -129,6 +130,8 @@ struct Watcher<'a> {
     preview: Preview,
     reader: TopicReader,
     tally: Tally<'a>,
+    /// The preview gives no event these headers, but another walpost relay does.
+    position_headers: Vec<String>,
     /// Events past this number are not compared.
     limit: u64,
 }
@@ -153,7 +156,9 @@ impl Watcher<'_> {
             if count == 0 {
                 continue;
             }
-            let read = self.reader.read(&topic, since_ms, |record| self.tally.find(&topic, record));
+            let read = self.reader.read(&topic, since_ms, |record| {
+                self.tally.find(&topic, &compare::without_headers(record, &self.position_headers));
+            });
             read.map_err(|error| compare::read_error(&error))?;
         }
         Ok(())

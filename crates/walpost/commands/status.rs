@@ -10,6 +10,7 @@ mod json;
 mod poll;
 mod problems;
 mod report;
+pub(crate) mod several;
 mod watch;
 
 use crate::operations::relays;
@@ -46,6 +47,8 @@ pub(crate) enum StatusFormat {
     Table,
     /// One JSON object.
     Json,
+    /// What a line of the report on [several] relays needs.
+    Summary,
 }
 
 /// Everything that the report shows.
@@ -107,6 +110,9 @@ pub(crate) async fn status(settings: Settings, format: StatusFormat, detail: Det
             }
         }
         StatusFormat::Json => json::print(&settings, &status),
+        StatusFormat::Summary => {
+            say!("{}", serde_json::json!(several::Summary::of(&report::report(&settings, &status))));
+        }
     }
     Ok(if status.problems.is_healthy() { Exit::Success } else { Exit::Unwell })
 }

@@ -5,6 +5,7 @@
 mod printer;
 mod table;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -52,24 +53,21 @@ pub(crate) struct Tail {
 
 /// Prints events until standard output is closed.
 pub(crate) async fn tail(settings: Settings, options: Tail) -> Outcome {
-    long_reads::command(&settings, async {
-        run(&settings, &options).await?;
-        Ok(Exit::Success)
-    })
-    .await
+    long_reads::command(&settings, async { Ok(run(&settings, &options).await?) }).await
 }
 
-async fn run(configured: &Settings, options: &Tail) -> Result<(), SetupError> {
+async fn run(configured: &Settings, options: &Tail) -> Result<Exit, SetupError> {
     let settings = &patterns::expand(configured.clone()).await?;
     let sql = &settings.connect(sql::BULK_TIMEOUT).await?;
     let outboxes = options.selection.narrow(sql, settings.all_outboxes()).await?;
-    let tables = Tables { sql, settings, options, outboxes };
+    let tables = Tables { sql, settings, options, outboxes, has_bad_row: Cell::new(false) };
     let mut printer = Printer::new(options.is_json);
     match Polled::of(settings) {
-        Some(polled) => tail_table(polled, &tables, &mut printer).await,
-        None if options.follows => tail_wal(configured, &tables, &mut printer).await,
-        None => tables.newest(|_| {}).await.map(|records| printer.print_all(&records)),
+        Some(polled) => tail_table(polled, &tables, &mut printer).await?,
+        None if options.follows => tail_wal(configured, &tables, &mut printer).await?,
+        None => printer.print_all(&tables.newest(|_| {}).await?),
     }
+    Ok(if tables.has_bad_row.get() && !options.follows { Exit::Findings } else { Exit::Success })
 }
 
 async fn tail_wal(configured: &Settings, tables: &Tables<'_>, printer: &mut Printer) -> Result<(), SetupError> {
@@ -84,7 +82,7 @@ async fn tail_wal(configured: &Settings, tables: &Tables<'_>, printer: &mut Prin
     printer.print_all(&newest);
     // A transaction that was running when the slot was created can be in the table and in the slot.
     let mut printed: BTreeSet<_> = newest.into_iter().map(|record| event_of(&record)).collect();
-    let mut preview = Preview::new(tables.outboxes.clone());
+    let mut preview = Preview::new(tables.outboxes.clone()).on_timeline(timeline);
     announce(configured);
     while printer.is_open() {
         let started_at = Instant::now();
@@ -93,10 +91,9 @@ async fn tail_wal(configured: &Settings, tables: &Tables<'_>, printer: &mut Prin
         let pause = (2 * started_at.elapsed()).clamp(MIN_PAUSE, MAX_PAUSE);
         while !messages.is_empty() && printer.is_open() {
             for message in &messages {
-                let Some(mut record) = tables.selected(preview::route(&mut preview, sql, message).await?) else {
+                let Some(record) = tables.selected(preview::route(&mut preview, sql, message).await?) else {
                     continue;
                 };
-                record.identity.timeline = timeline;
                 if !printed.remove(&event_of(&record)) {
                     printer.print(&record);
                 }

@@ -34,6 +34,12 @@ pub(crate) fn foreign_headers<'a>(headers: &[Header<'a>]) -> Vec<Header<'a>> {
     headers
 }
 
+pub(crate) fn without_headers<'a>(record: &Consumed<'a>, names: &[String]) -> Consumed<'a> {
+    let mut headers = record.headers.clone();
+    headers.retain(|(name, _)| names.iter().all(|other| other != name));
+    Consumed { headers, ..*record }
+}
+
 /// Returns a reader for the sink's topics.
 pub(crate) fn topic_reader(settings: &Settings) -> Result<TopicReader, CommandError> {
     let Some(kafka) = settings.kafka() else {

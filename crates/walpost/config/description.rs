@@ -48,6 +48,8 @@ const KEYS: [(&str, &[&str]); 7] = [
             "exclude_routes",
             "include_types",
             "exclude_types",
+            "include",
+            "exclude",
             "has_key",
             "order_across_topics",
             "enqueue_function",
@@ -83,13 +85,15 @@ const KEYS: [(&str, &[&str]); 7] = [
 const WITH_DOLLARS: [&str; 3] = ["json_fields", "router", "regex_router"];
 
 /// The keys whose variables hold a list with commas.
-const LISTS: [&str; 7] = [
+const LISTS: [&str; 9] = [
     "publication",
     "ignored_columns",
     "include_routes",
     "exclude_routes",
     "include_types",
     "exclude_types",
+    "include",
+    "exclude",
     "ignored_statuses",
 ];
 
@@ -310,6 +314,7 @@ mod tests {
             "[[outbox]]\ntable = '${NO_SUCH_VARIABLE:-a}.b'\nexclude_routes = ['$$5']\ntopics = { a = 'b' }",
             "[[outbox]]\ntable = 'a.b'\n[outbox.router]\n'route.topic.replacement' = 'x.${routedByValue}'",
             "[[outbox]]\ntable = 'a.b'\njson_fields = { e = 'payload:$.e' }\nkey = '$$:{e}:{key}'\nbody = { a = '$$5' }",
+            "[[outbox]]\ntable = 'a.b'\ninclude = { version = [2, 3], 'is.new' = true }\nexclude.tenant = '$$5'",
             "[[outbox]]\ntable = 'a.b'\nregex_router = { regex = '(.*)$', replacement = 'x.$1' }",
             "source.mode = 'poll'\npoll.columns.id = 'n'\npoll.max_attempts = 1_000\n[[outbox]]\ntable = 'a.b'\nlayout \
              = 'debezium'",

@@ -47,6 +47,10 @@ pub(super) enum ExpandError {
 impl ExpandError {
     fn problem(&self) -> Problem {
         match self {
+            Self::Unset(name) if name == "routedByValue" => {
+                Problem::new(codes::CONFIG_REFERENCE_INVALID, "`${routedByValue}` works only under [outbox.router]")
+                    .hint("write {route} in its place, as in topic = \"{route}.events\"")
+            }
             Self::Unset(name) => {
                 Problem::new(codes::CONFIG_VARIABLE_UNSET, format!("the environment variable {name} is not set"))
                     .hint(format!("set it, or give a default with ${{env:{name}:-…}}"))

@@ -10,6 +10,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::body::Body;
+use super::conditions::Conditions;
 use super::field::Field;
 use super::finding::Place;
 use super::reader::TomlReader;
@@ -285,7 +286,8 @@ section! {
         /// Whether the value has the payload's own members, followed by those of `body`. A member of `body` replaces
         /// the payload's member of that name.
         merge_payload: bool = false, "true" | "false";
-        /// Further headers, each a text with placeholders, as in `body`. A NULL part leaves the header out.
+        /// Further headers, each a text with placeholders, as in `body`. A NULL part leaves the header out. In WAL
+        /// mode, `{position()}` and `{transaction()}` stand for the event's place in the WAL. See `docs/records.md`.
         headers: Properties<true> = Properties::default(),
             "{ x-region = \"{region}\" }" | "{ source = \"billing\" }";
         /// How a placeholder writes a `timestamp` or `timestamptz`, in the syntax of `strftime`. The time is in
@@ -305,8 +307,8 @@ section! {
         route_column: Option<Text> = None, "\"destination\"" | "\"entity\"";
         /// A `json`, `jsonb` or `text` column that holds an object. Each member becomes a header: a string as it is,
         /// `null` as a null header, and any other value as JSON. A member is ignored if it is named `id`, or like
-        /// a header that another key sets, such as `type_header`. SQL NULL, `null`, `[]` and empty text add no headers,
-        /// and any other value that is not an object makes a dead letter.
+        /// a header that another key sets, such as `type_header`. A list such as `[{"key": "a", "value": "1"}]` works
+        /// too. SQL NULL, `null` and empty text add no headers, and any other value makes a dead letter.
         headers_column: Option<Text> = None, "\"headers\"" | "\"metadata\"";
         /// A column that holds the writer's trace context: a W3C `traceparent`, a JSON object with `traceparent` and
         /// `tracestate`, or Debezium's properties text. They become headers. NULL and malformed values add none. See
@@ -351,6 +353,12 @@ section! {
         include_types: Option<Names> = None, "[\"OrderPlaced\", \"OrderPaid\"]" | "\"OrderPlaced\"";
         /// Like `include_types`, but publishes all rows except these.
         exclude_types: Option<Names> = None, "[\"OrderPlaced\", \"OrderPaid\"]" | "\"OrderPlaced\"";
+        /// In WAL mode, publishes only the rows in which each named column or JSON field has the given value, or one of
+        /// a list. The column must be text, an integer, a boolean, a UUID or an enum, and must never be updated. See
+        /// `docs/outboxes.md`.
+        include: Conditions = Conditions::default(), "{ region = \"eu\", version = [2, 3] }" | "{ region = \"us\" }";
+        /// Like `include`, but skips each row in which any of them has such a value.
+        exclude: Conditions = Conditions::default(), "{ tenant = [\"test\"] }" | "{ is_internal = true }";
         /// Whether the records have a key. With `false`, the table needs no key column, and events have no order.
         has_key: bool = true, "false" | "true";
         /// States that no two events of a table ever get the same ID, as with UUIDs. The deduplication ID then survives

@@ -123,7 +123,11 @@ impl<'a> TomlReader<'a> {
         let elsewhere = elsewhere.filter(|(other, _)| !(section.starts_with("sink.") && other.starts_with("[sink.")));
         // A section that is not nested is the more likely one.
         if let Some((section, key)) = elsewhere.min_by_key(|(section, _)| section.contains('.')) {
-            return unknown_key("unknown key in this section").hint(format!("move `{key}` under {section}"));
+            let hint = match section.strip_circumfix("[sink.", "]").filter(|name| is_destination(name)) {
+                Some(sink) => format!("only the {sink} sink has `{key}`; remove it, or move it under {section}"),
+                None => format!("move `{key}` under {section}"),
+            };
+            return unknown_key("unknown key in this section").hint(hint);
         }
         unknown_key("unknown key").hint(format!("the valid keys are {}", names.join(", ")))
     }
@@ -162,6 +166,10 @@ impl<'a> TomlReader<'a> {
         }
         None
     }
+}
+
+fn is_destination(name: &str) -> bool {
+    crate::destinations::choices().iter().any(|(word, _)| *word == name)
 }
 
 fn last_part(name: &str) -> &str {

@@ -35,16 +35,43 @@ pub(crate) struct Relay {
     source: String,
     /// Unknown until the relay has started with a version that stores it.
     description: Option<Description>,
-    state: &'static str,
+    state: State,
+    has_slot: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Running,
+    Paused,
+    Stopped,
 }
 
 impl Relay {
     fn summary(&self) -> String {
-        format!("{:?} ({}, {})", self.name, self.source.escape_debug(), self.state)
+        let state = match self.state {
+            State::Running => "running",
+            State::Paused => "paused",
+            State::Stopped => "stopped",
+        };
+        format!("{:?} ({}, {state})", self.name, self.source.escape_debug())
+    }
+
+    /// A removed relay leaves some records, but no description and no slot.
+    fn exists(&self) -> bool {
+        self.description.is_some() || self.has_slot || self.state != State::Stopped
+    }
+
+    /// Returns whether `former` is only the record of this relay from before it changed its mode.
+    fn has_replaced(&self, former: &Self) -> bool {
+        let is_polling = |relay: &Self| relay.source.starts_with("table ");
+        let is_unused = former.state == State::Stopped && !former.has_slot;
+        self.name == former.name && is_polling(self) != is_polling(former) && is_unused && self.state != State::Stopped
     }
 
     fn is_called(&self, name: &str) -> bool {
-        self.name == name || self.source.split_once(' ').is_some_and(|(_, object)| object == name)
+        self.name == name
+            || self.source == name
+            || self.source.split_once(' ').is_some_and(|(_, object)| object == name)
     }
 }
 
@@ -53,6 +80,14 @@ pub(crate) async fn describe(sql: &sql::Session, settings: &Settings) -> Result<
     let description = Description::of(settings);
     if last_description(sql, settings).await?.as_ref() != Some(&description) {
         store_note(sql, &source(settings), DESCRIPTION, Some(&description)).await?;
+    }
+    Ok(())
+}
+
+/// Removes the description of a relay that is being removed, so that `--url` no longer finds it.
+pub(crate) async fn forget(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    if last_description(sql, settings).await?.is_some() {
+        store_note::<Description>(sql, &source(settings), DESCRIPTION, None).await?;
     }
     Ok(())
 }
@@ -79,11 +114,12 @@ async fn all(sql: &sql::Session) -> Result<Vec<Relay>, PostgresError> {
     let mut relays = Vec::new();
     for (source, description) in all_notes::<Description>(sql, DESCRIPTION).await? {
         let Some((kind, object)) = source.split_once(' ') else { continue };
-        let is_running = match (kind, SlotName::new(object), config::parse_table(object)) {
+        let (has_slot, is_running) = match (kind, SlotName::new(object), config::parse_table(object)) {
             ("slot", Ok(slot), _) => {
-                inspect::slot_state(sql, &slot).await?.is_some_and(|slot| slot.active_pid.is_some())
+                let slot = inspect::slot_state(sql, &slot).await?;
+                (slot.is_some(), slot.is_some_and(|slot| slot.active_pid.is_some()))
             }
-            ("table", _, Ok(table)) => !pause::pollers(sql, &table).await?.is_empty(),
+            ("table", _, Ok(table)) => (false, !pause::pollers(sql, &table).await?.is_empty()),
             _ => continue,
         };
         let is_paused = match Pauses::load(sql, &source).await {
@@ -92,15 +128,15 @@ async fn all(sql: &sql::Session) -> Result<Vec<Relay>, PostgresError> {
             pauses => pauses?.relay.is_some(),
         };
         let state = match (is_running, is_paused) {
-            (true, false) => "running",
-            (true, true) => "paused",
-            (false, _) => "stopped",
+            (true, false) => State::Running,
+            (true, true) => State::Paused,
+            (false, _) => State::Stopped,
         };
         let name = match &description {
             Some(description) => description.name.clone(),
             None => publisher::relay_of(sql, &source).await?.unwrap_or_else(|| object.to_owned()),
         };
-        relays.push(Relay { name, source, description, state });
+        relays.push(Relay { name, source, description, state, has_slot });
     }
     Ok(relays)
 }
@@ -109,14 +145,49 @@ fn list(relays: &[Relay]) -> String {
     Vec::from_iter(relays.iter().map(Relay::summary)).join(", ")
 }
 
-/// Returns the settings of the relay with this name, slot or polled table, or else of the only one in the database.
-pub(crate) async fn settings(url: &str, name: Option<&str>) -> Result<Settings, SetupError> {
+async fn all_at(url: &str) -> Result<Vec<Relay>, SetupError> {
     let connection = ConnectionSettings::from_url(url, |name| Process.variable(name));
     let connection =
         connection.map_err(|error| CommandError::usage(Problem::new(codes::USAGE, "--url is invalid").cause(error)))?;
     let mut sql = sql::Session::connect(&connection.stateless(), STATEMENT_TIMEOUT).await?;
     sql.become_observer();
-    let relays = all(&sql).await?;
+    let mut relays = all(&sql).await?;
+    if relays.iter().any(Relay::exists) {
+        relays.retain(Relay::exists);
+    }
+    Ok(relays)
+}
+
+/// A relay of a database, and how to choose it.
+pub(crate) struct Choice {
+    pub(crate) name: String,
+    /// The value of `--relay` that matches no other relay.
+    pub(crate) argument: String,
+}
+
+/// Returns the relays of a database, by name.
+pub(crate) async fn choices(url: &str) -> Result<Vec<Choice>, SetupError> {
+    let relays = all_at(url).await?;
+    let mut choices = Vec::new();
+    for relay in relays.iter().filter(|relay| !relays.iter().any(|other| other.has_replaced(relay))) {
+        let is_unique = relays.iter().filter(|other| other.is_called(&relay.name)).count() == 1;
+        let argument = if is_unique { &relay.name } else { &relay.source };
+        choices.push(Choice { name: relay.name.clone(), argument: argument.clone() });
+    }
+    choices.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(choices)
+}
+
+/// Returns a note about the database's other relays that are publishing, if there are any.
+pub(crate) async fn others_running(sql: &sql::Session, own: &Settings) -> Result<Option<String>, PostgresError> {
+    let mut relays = all(sql).await?;
+    relays.retain(|relay| relay.source != source(own) && relay.state == State::Running);
+    Ok((!relays.is_empty()).then(|| format!("the database's other relays go on: {}", list(&relays))))
+}
+
+/// Returns the settings of the relay with this name, slot or polled table, or else of the only one in the database.
+pub(crate) async fn settings(url: &str, name: Option<&str>) -> Result<Settings, SetupError> {
+    let relays = all_at(url).await?;
     let chosen = Vec::from_iter(relays.iter().filter(|relay| name.is_none_or(|name| relay.is_called(name))));
     let [relay] = chosen[..] else { return Err(CommandError::usage(not_chosen(&relays, name, chosen.len())).into()) };
     let Some(description) = &relay.description else {

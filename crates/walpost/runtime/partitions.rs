@@ -128,7 +128,7 @@ impl PartitionRecorder<'_> {
                 tracing::info!(code = "topic_partitions_adopted", topic, before, partitions, "{message}");
             }
             match counts.seen {
-                Some(now) if now > partitions => {
+                Some(now) if now > partitions && partitions::has_keys(self.settings) => {
                     is_waiting = true;
                     let added = Added { topic, before: partitions, now };
                     self.status.raise_unless_shown(added.finding(), Lifetime::UntilCleared);

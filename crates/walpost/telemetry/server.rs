@@ -220,6 +220,7 @@ impl Handler {
         } else {
             body["relay"] = json!(&*self.about.relay);
             body["slot"] = json!(&*self.about.slot);
+            body["database"] = json!(&*self.about.database);
             body["version"] = json!(env!("CARGO_PKG_VERSION"));
             body["behind_seconds"] = json!(facts.behind_seconds());
             body["events_per_second"] = json!(self.history().recent_rate());

@@ -50,7 +50,8 @@ section! {
     JSON_FIELD_INVALID = "json_field_invalid":
         "The column of a JSON field is not valid JSON, or has an object or array where a single value is needed.";
     JSON_FIELD_MISSING = "json_field_missing": "The JSON field for the payload or the ID has no value.";
-    HEADERS_INVALID = "headers_invalid": "The value of `headers_column` is not a JSON object, or has too many members.";
+    HEADERS_INVALID = "headers_invalid":
+        "The value of `headers_column` is neither a JSON object nor a list of keys and values, or has too many members.";
     MESSAGE_INVALID = "message_invalid": "A logical message is not a JSON object, or lacks a required member.";
     MESSAGE_NOT_TRANSACTIONAL = "message_not_transactional":
         "A logical message may have been rolled back. Pass `true` as the first argument of `pg_logical_emit_message`.";

@@ -67,6 +67,7 @@ mod vector;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub(crate) use interval::interval_micros;
 pub(crate) use labels::Labels;
 use reader::ValueReader;
 

@@ -104,12 +104,22 @@ pub struct Filter {
     pub since: Option<TimeBound>,
     /// Matches rows dead-lettered before this time.
     pub until: Option<TimeBound>,
+    /// Matches rows whose transaction committed before this time. A polled row goes by its time column.
+    pub committed_before: Option<TimeBound>,
     /// Matches only open entries that are not in a topic's queue, which can be very long. Only a listing applies it.
     pub is_by_key: bool,
     /// Narrows a listing to this event ID, if the store can do that.
     pub event_id: Option<String>,
     /// The maximum number of matches.
     pub limit: Option<u32>,
+}
+
+impl Filter {
+    /// Returns whether it has a condition on a time.
+    #[must_use]
+    pub fn has_time_bound(&self) -> bool {
+        self.since.is_some() || self.until.is_some() || self.committed_before.is_some()
+    }
 }
 
 /// The dead letters to mark.

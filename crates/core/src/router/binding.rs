@@ -464,8 +464,23 @@ impl<'r, 'a> Finder<'r, 'a> {
     }
 
     fn filter(&self, filter: &Filter) -> BoundFilter {
-        let column = self.find(&filter.name, Role::FILTER).map(|(column, _)| column);
+        let column = if filter.checks_type {
+            self.filtered_column(filter)
+        } else {
+            self.find(&filter.name, Role::FILTER).map(|(column, _)| column)
+        };
         BoundFilter { filter: filter.clone(), column }
+    }
+
+    /// Refuses a filter that would miss rows because of how a value is spelled, as with 1.0 and 1.00.
+    fn filtered_column(&self, filter: &Filter) -> Slot<Column> {
+        let option = if filter.includes { "outbox.include" } else { "outbox.exclude" };
+        let role = Role { option, ..Role::FILTER };
+        let column = self.typed(&filter.name, TypedRole { role, ..Role::ROUTE })?;
+        match filter.misspelling(column.kind) {
+            Some(reason) => Err(self.unusable(&filter.name, role, &reason)),
+            None => Ok(column),
+        }
     }
 
     fn has(&self, name: &str) -> bool {

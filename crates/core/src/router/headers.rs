@@ -11,7 +11,7 @@ use super::own_headers::UNIQUE_ID;
 use crate::codes;
 use crate::diagnostics::row_error::RowError;
 use crate::record::{Header, Headers};
-use crate::util::json_object::{MAX_MEMBERS, members};
+use crate::util::json_object::{MAX_MEMBERS, listed_members, members};
 
 /// Appends a header for each member, unless walpost or the configuration sets a header of that name.
 ///
@@ -26,11 +26,14 @@ pub(super) fn append(
 ) -> Result<(), RowError> {
     let Some(text) = column.text(event)? else { return Ok(()) };
     // Serializers write these for a missing or empty map.
-    if matches!(text.trim_ascii(), b"" | b"null" | b"[]") {
+    if matches!(text.trim_ascii(), b"" | b"null") {
         return Ok(());
     }
-    let members = members(text).ok_or_else(|| {
-        column.error(codes::HEADERS_INVALID, &format!("is not a JSON object with at most {MAX_MEMBERS} members"))
+    let members = members(text).or_else(|| listed_members(text)).ok_or_else(|| {
+        let problem = format!(
+            "is not a JSON object with at most {MAX_MEMBERS} members, or a list of objects with a key and a value"
+        );
+        column.error(codes::HEADERS_INVALID, &problem)
     })?;
     for (name, value) in members {
         let is_own = name == "id" || name.starts_with(UNIQUE_ID);

@@ -1,6 +1,7 @@
 //! Describes the parts of a record that the configuration builds from [templates](super::template).
 //!
-//! A shape has only constants and columns, so a row gives the same bytes whenever it is routed.
+//! A shape has only constants and columns, so a row gives the same bytes whenever it is routed. The one exception is a
+//! header with the row's position.
 
 mod body;
 mod cell;
@@ -54,6 +55,11 @@ impl Shape {
             member.add_names(&mut names);
         }
         names
+    }
+
+    /// Returns the names of the headers that a row has only if it comes from the WAL.
+    pub fn position_headers(&self) -> impl Iterator<Item = &str> {
+        self.headers.iter().filter(|(_, template)| template.has_position()).map(|(name, _)| name.as_str())
     }
 
     /// Returns the names that all its templates read, once for each use.

@@ -24,6 +24,10 @@ pub enum Part {
     Column(Placeholder),
     /// The name of the table's schema. Only a topic has it.
     Schema,
+    /// `{position()}`: the commit LSN and the event's place in its transaction. Only a header has it.
+    Position,
+    /// `{transaction()}`: the commit LSN. Only a header has it.
+    Transaction,
 }
 
 /// A `{name}` with its modifiers.
@@ -44,9 +48,9 @@ pub struct Placeholder {
 pub enum Conversion {
     /// `|lower`: the text in lower case. Only A to Z change.
     Lower,
-    /// `|millis`: a time as the whole milliseconds since 1970.
+    /// `|millis`: a time as the whole milliseconds since 1970, or an interval in milliseconds.
     Millis,
-    /// `|seconds`: a time as the whole seconds since 1970.
+    /// `|seconds`: the same in seconds.
     Seconds,
 }
 
@@ -56,6 +60,20 @@ impl Template {
     /// # Errors
     /// A brace has no partner, or a placeholder is invalid.
     pub fn parse(source: &str) -> Result<Self, Problem> {
+        let template = Self::parse_header(source)?;
+        if template.has_position() {
+            return Err(invalid("only a header can have {position()} or {transaction()}")
+                .cause("a row that is read from its table has no position, but must get the same topic, key and value")
+                .hint("move it to [outbox.headers]"));
+        }
+        Ok(template)
+    }
+
+    /// Like [`parse`](Self::parse), but also accepts `{position()}` and `{transaction()}`.
+    ///
+    /// # Errors
+    /// A brace has no partner, or a placeholder is invalid.
+    pub fn parse_header(source: &str) -> Result<Self, Problem> {
         let mut template = Self::default();
         let mut rest = source;
         while let Some(at) = rest.find(['{', '}']) {
@@ -71,7 +89,11 @@ impl Template {
                 let hint = "write a placeholder like {order_id}, or {{ and }} for a literal brace";
                 return Err(invalid("a brace has no partner").hint(hint));
             };
-            template.parts.push(Part::Column(Placeholder::parse(inner)?));
+            template.parts.push(match inner.trim() {
+                "position()" => Part::Position,
+                "transaction()" => Part::Transaction,
+                _ => Part::Column(Placeholder::parse(inner)?),
+            });
             rest = after;
         }
         template.push_text(rest);
@@ -100,8 +122,14 @@ impl Template {
     pub fn placeholders(&self) -> impl Iterator<Item = &Placeholder> {
         self.parts.iter().filter_map(|part| match part {
             Part::Column(placeholder) => Some(placeholder),
-            Part::Text(_) | Part::Schema => None,
+            Part::Text(_) | Part::Schema | Part::Position | Part::Transaction => None,
         })
+    }
+
+    /// Returns whether a part comes from the event's position in the WAL.
+    #[must_use]
+    pub fn has_position(&self) -> bool {
+        self.parts.iter().any(|part| matches!(part, Part::Position | Part::Transaction))
     }
 
     /// Returns the names of the placeholders, once for each use.
@@ -110,13 +138,15 @@ impl Template {
     }
 }
 
-/// Writes the template so that [`Template::parse`] reads it again.
+/// Writes the template so that [`Template::parse_header`] reads it again.
 impl fmt::Display for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for part in &self.parts {
             match part {
                 Part::Text(text) => f.write_str(&text.replace('{', "{{").replace('}', "}}"))?,
                 Part::Schema => f.write_str("{schema}")?,
+                Part::Position => f.write_str("{position()}")?,
+                Part::Transaction => f.write_str("{transaction()}")?,
                 Part::Column(Placeholder { name, is_text, is_optional, conversion }) => {
                     let conversion = match conversion {
                         None => "",
@@ -147,10 +177,13 @@ impl Placeholder {
         if name.is_empty() || name.contains('\0') {
             return Err(invalid("the placeholder names no column").hint("write it like {order_id}, or {{}} for braces"));
         }
+        if matches!(name, "position()" | "transaction()") {
+            return Err(invalid(format!("{name} takes no modifier")).hint(format!("write {{{name}}}")));
+        }
         if name.ends_with("()") {
             return Err(invalid(format!("{name:?} is not a column"))
                 .cause("there is no clock and no random value, because a retry must get the same bytes")
-                .hint("use the row's own time or ID"));
+                .hint("use the row's own time or ID, or {position()} in a header"));
         }
         let mut placeholder = Self::of(name);
         for modifier in words {
@@ -195,6 +228,16 @@ mod tests {
         assert_eq!(Template::parse(&template.to_string()), Ok(template));
         assert_eq!(Template::parse("{{id}}").unwrap().constant(), Some("{id}"));
         assert_eq!(Template::parse("").unwrap().constant(), Some(""));
+    }
+
+    #[test]
+    fn only_a_header_has_a_position() {
+        let text = "{transaction()}/{position()}/{position}";
+        let template = Template::parse_header(text).unwrap();
+        assert_eq!(template.to_string(), text);
+        assert_eq!(Vec::from_iter(template.names()), ["position"]);
+        assert_eq!(Template::parse(text).unwrap_err().code, codes::PLACEHOLDER_INVALID);
+        assert_eq!(Template::parse_header("{position()|text}").unwrap_err().code, codes::PLACEHOLDER_INVALID);
     }
 
     #[test]

@@ -20,6 +20,29 @@ pub(crate) fn members(text: &[u8]) -> Option<Vec<Member<'_>>> {
     parser.end().ok().map(|()| members)
 }
 
+/// Like [`members`], for a list of objects that each have a `key` and a `value`.
+pub(crate) fn listed_members(text: &[u8]) -> Option<Vec<Member<'_>>> {
+    let elements: Vec<&RawValue> = serde_json::from_slice(text).ok()?;
+    if elements.len() > MAX_MEMBERS {
+        return None;
+    }
+    let mut listed = Vec::new();
+    for element in elements {
+        let mut key = None;
+        let mut value = None;
+        for (name, member) in members(element.get().as_bytes())? {
+            match name.as_str() {
+                "key" => key = member,
+                "value" => value = member,
+                // A misspelled `value` must not become a null header.
+                _ => return None,
+            }
+        }
+        listed.push((String::from_utf8(key?.into_owned()).ok()?, value));
+    }
+    Some(listed)
+}
+
 struct Members;
 
 impl<'a> Visitor<'a> for Members {
@@ -70,6 +93,16 @@ mod tests {
             ("", Some("")),
         ];
         assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn reads_a_list_of_keys_and_values() {
+        let text = br#"[{"value": "x\n", "key": "b"}, {"key": "a", "value": [1]}, {"key": "b"}]"#;
+        assert_eq!(listed_members(text), members(br#"{"b": "x\n", "a": [1], "b": null}"#));
+        let long = format!("[{}{{\"key\":\"a\"}}]", "{\"key\":\"a\"},".repeat(MAX_MEMBERS));
+        for text in ["{}", "[1]", r#"[["a", "b"]]"#, r#"[{"value": 1}]"#, r#"[{"key": "a", "val": 1}]"#, &long] {
+            assert!(listed_members(text.as_bytes()).is_none(), "{text:.40}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::catalog::{Catalog, Lookup};
 use crate::diagnostics::route_error::RouteError;
-use crate::position::{Identity, NO_TIMELINE};
+use crate::position::{Identity, NO_TIMELINE, Timeline};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Message, ParseError};
 use crate::record::Record;
@@ -29,6 +29,13 @@ impl Preview {
     pub fn new(outboxes: Outboxes) -> Self {
         let identity = Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: 0 };
         Self { catalog: Catalog::new(outboxes), commit: (identity, Timestamp::default()) }
+    }
+
+    /// Gives the events their positions, because they come from a stream on this timeline.
+    #[must_use]
+    pub fn on_timeline(mut self, timeline: Timeline) -> Self {
+        self.commit.0.timeline = timeline;
+        self
     }
 
     /// Recognizes these outboxes by their OIDs, also under an earlier name.

@@ -190,8 +190,11 @@ fn role(inspection: &Inspection, found: &mut Vec<Finding>) {
         // The SQL connection works, so the hint for an unreachable server does not fit.
         let cause = if error.needs_operator() { error.problem() } else { error.problem().without_hint() };
         let message = "cannot open a replication connection";
-        let hint = "connect directly to PostgreSQL, and check that the server and the network allow a second \
-                    connection";
+        let hint = if inspection.server.senders >= inspection.server.max_senders {
+            "raise max_wal_senders and restart PostgreSQL"
+        } else {
+            "connect directly to PostgreSQL, and check that the server and the network allow a second connection"
+        };
         found.push(Finding::error(codes::REPLICATION_REFUSED, "source.url", message, hint).because(cause));
     }
 }

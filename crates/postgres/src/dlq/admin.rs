@@ -51,11 +51,11 @@ octet_length(entry.relation_message)::bigint + octet_length(entry.insert_message
 
 const LIST: &str = "
 SELECT {listed} FROM walpost.dead_letter AS entry
-WHERE {fits} AND entry.id > $15::bigint AND ($16::text IS NULL OR entry.event_id = $16) {by_key}
-ORDER BY entry.id LIMIT $14::bigint";
+WHERE {fits} AND entry.id > $17::bigint AND ($18::text IS NULL OR entry.event_id = $18) {by_key}
+ORDER BY entry.id LIMIT $16::bigint";
 
-// Every filter query takes the limit as $14. The count must mention that parameter, but ignores it.
-const COUNT: &str = "SELECT count(*) FROM walpost.dead_letter AS entry WHERE {fits} AND ($14::bigint IS NULL OR true)";
+// Every filter query takes the limit as $16. The count must mention that parameter, but ignores it.
+const COUNT: &str = "SELECT count(*) FROM walpost.dead_letter AS entry WHERE {fits} AND ($16::bigint IS NULL OR true)";
 
 const SHOW: &str =
     "SELECT {listed}, {columns} FROM walpost.dead_letter AS entry WHERE entry.relay = $1 AND entry.id = $2";
@@ -92,18 +92,18 @@ SELECT * FROM counted WHERE entries > 0 ORDER BY first";
 // `NOT IN` does not match the partial indexes, so the primary key finds the rows whatever the statistics say.
 const MARK: &str = "{selected}, done AS (
     UPDATE walpost.dead_letter AS entry
-    SET state = $16::text, marked_by = session_user::text || $17::text, marked_at = now(), accepts_changed = $18::bool
+    SET state = $18::text, marked_by = session_user::text || $19::text, marked_at = now(), accepts_changed = $20::bool
     WHERE entry.id = ANY (ARRAY(SELECT id FROM entries WHERE is_selected)) AND entry.state NOT IN ('sent', 'dropped')
-    AND NOT (entry.attempts = 0 AND entry.state = 'waiting' AND $16::text = 'replay' AND NOT $18::bool)
-    AND ((entry.state, entry.accepts_changed) IS DISTINCT FROM ($16::text, $18::bool)
-         OR $16::text = 'waiting' AND entry.cause = 'parked' AND entry.marked_at IS NULL) RETURNING 1
+    AND NOT (entry.attempts = 0 AND entry.state = 'waiting' AND $18::text = 'replay' AND NOT $20::bool)
+    AND ((entry.state, entry.accepts_changed) IS DISTINCT FROM ($18::text, $20::bool)
+         OR $18::text = 'waiting' AND entry.cause = 'parked' AND entry.marked_at IS NULL) RETURNING 1
 )
 SELECT count(*) FROM done";
 
 const ERASE_ENDED: &str = "
 WITH done AS (
     DELETE FROM walpost.dead_letter AS entry
-    WHERE {fits} AND entry.state IN ('sent', 'dropped') AND ($14::bigint IS NULL OR true) RETURNING 1
+    WHERE {fits} AND entry.state IN ('sent', 'dropped') AND ($16::bigint IS NULL OR true) RETURNING 1
 )
 SELECT count(*) FROM done";
 
@@ -135,7 +135,7 @@ impl DlqAdmin {
         all.extend([&after as &(dyn ToSql + Sync), &event_id]);
         // The subquery keeps the planner from walking through the topic queues in the order of their IDs.
         let by_key = format!(
-            "AND entry.id = ANY (ARRAY(SELECT id FROM walpost.dead_letter WHERE relay = $1 AND {IS_ORDINARY} AND id > $15))"
+            "AND entry.id = ANY (ARRAY(SELECT id FROM walpost.dead_letter WHERE relay = $1 AND {IS_ORDINARY} AND id > $17))"
         );
         let query = sql(LIST).replace("{by_key}", if filter.is_by_key { &by_key } else { "" });
         self.session.query(&query, &all).await?.iter().map(listed).collect()

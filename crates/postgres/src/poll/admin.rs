@@ -272,6 +272,27 @@ impl PolledTable {
         table
     }
 
+    /// Returns a view in which a filter matches only the rows of this topic, or `None` if the route does not determine
+    /// a row's topic.
+    pub async fn only_topic(&self, session: &Session, topic: &str) -> Result<Option<Self>, Error> {
+        let Sql { table, may_block, texts: [_, route, _], .. } = &self.sql;
+        let router = &self.outbox.router;
+        if uses_schema(router.mapping()) || router.mapping().shape.topic.is_some() {
+            return Ok(None);
+        }
+        let mut conditions = vec!["false".to_owned()];
+        for row in session.text_rows(&format!("SELECT DISTINCT {route} FROM {table} WHERE {may_block}")).await? {
+            let found = row.text(0);
+            if router.topic_of(found.map(str::as_bytes)).is_some_and(|own| *own == *topic) {
+                let value = found.map_or("NULL".to_owned(), quote_literal);
+                conditions.push(format!("{route} IS NOT DISTINCT FROM {value}"));
+            }
+        }
+        let mut view = self.clone();
+        view.sql.may_block = format!("({may_block}) AND ({})", conditions.join(" OR "));
+        Ok(Some(view))
+    }
+
     /// Marks the unsent rows `o` that meet a condition as sent, and returns their number.
     pub async fn mark_sent(&self, session: &Session, condition: &str) -> Result<u64, Error> {
         let Sql { table, set_sent, is_open, is_dead, .. } = &self.sql;
@@ -357,7 +378,6 @@ impl PolledTable {
         format!("{id} = ANY (ARRAY(SELECT {id} {})) AND ({}) IS TRUE", self.selected(filter), self.matches(filter))
     }
 
-    /// Returns the clauses that select the rows of a filter.
     /// Returns one error for each route and code among the rows that wait for a retry. The first ones have
     /// different codes, so that the limit hides no cause.
     pub async fn retry_reasons(&self, session: &Session) -> Result<Vec<RetryReason>, Error> {
@@ -379,6 +399,7 @@ impl PolledTable {
         Ok(reasons)
     }
 
+    /// Returns the clauses that select the rows of a filter.
     fn selected(&self, filter: &Filter) -> String {
         let Sql { table, columns: Columns { id, .. }, .. } = &self.sql;
         let limit = filter.limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
@@ -399,6 +420,7 @@ impl PolledTable {
             states,
             since,
             until,
+            committed_before,
             limit: _,
             is_by_key: _,
             event_id: _,
@@ -417,8 +439,11 @@ impl PolledTable {
         }));
         let causes: Vec<String> = causes.iter().map(|cause| quote_literal(CauseKind::word(*cause))).collect();
         conditions.extend((!causes.is_empty()).then(|| format!("{} IN ({})", self.cause(), causes.join(", "))));
-        for (bound, operator) in [(since, ">="), (until, "<")] {
-            let time = self.time.as_ref().map_or("NULL".to_owned(), TimeColumn::instant);
+        let written = self.time.as_ref().map_or("NULL".to_owned(), TimeColumn::instant);
+        // A scheduled event starts to age when it is due.
+        let due = self.sql.due_time().map_or_else(|| written.clone(), |due| format!("greatest({written}, {due})"));
+        for (bound, time, operator) in [(since, &written, ">="), (until, &written, "<"), (committed_before, &due, "<")]
+        {
             conditions.extend(bound.map(|bound| match bound {
                 TimeBound::At(at) => format!("{time} {operator} timestamptz '{}'", at.to_rfc3339()),
                 TimeBound::Ago(age) => format!("{time} {operator} now() - interval '1 second' * {}", age.as_secs_f64()),

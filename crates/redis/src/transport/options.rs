@@ -5,6 +5,7 @@ use std::time::Duration;
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Placeholder, Scheme, Servers, Template, Values};
 
+use super::fields::NamedFields;
 use super::online_replicas::OnlineReplicas;
 
 const REDIS: Scheme = Scheme { name: "redis", port: 6379 };
@@ -14,6 +15,8 @@ pub(super) struct Options {
     pub(super) servers: Servers,
     pub(super) database: u32,
     pub(super) stream: Template,
+    /// `None` if the entries have the default fields.
+    pub(super) fields: Option<NamedFields>,
     /// 0 if the streams are not trimmed by age.
     pub(super) max_age_ms: u64,
     /// 0 if they are not trimmed by length.
@@ -46,6 +49,7 @@ impl Options {
         Ok(Self {
             database: database.map_err(|_| OptionError::new("url", "its path must be the number of a database"))?,
             stream: Template::parse("stream", stream, &[Placeholder::Topic, Placeholder::Partition], values)?,
+            fields: NamedFields::new(values)?,
             max_age_ms: values.number("max_age_ms"),
             max_length: values.number("max_length"),
             replicas: values.text("replicas").map(|_| values.number("replicas")),

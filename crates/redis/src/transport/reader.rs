@@ -3,8 +3,12 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
-use walpost_sink::{Pending, Reader, Removals, SendError, Stored};
+use walpost_core::codes;
+use walpost_core::problem::Problem;
+use walpost_core::record::Record;
+use walpost_sink::{Pending, Placeholder, Reader, Removals, SendError, Stored};
 
+use super::fields::Source;
 use super::link::Fields;
 use super::{Streams, entry};
 
@@ -28,6 +32,27 @@ impl Reader for Streams {
             }
             Ok(most)
         })
+    }
+
+    fn obstacle(&self) -> Option<Problem> {
+        let named = self.options.fields.as_ref()?;
+        let (source, purpose) = if !named.has_header("id") {
+            ("id", "identifies the event")
+        } else if !named.has(&Source::Topic) && !self.options.stream.has(Placeholder::Topic) {
+            ("topic", "distinguishes the topics that share a stream")
+        } else {
+            return None;
+        };
+        let problem = Problem::new(codes::CONFIG_CONFLICT, format!("no field of the entries {purpose}"));
+        Some(problem.hint(format!("add one such as event_{source} = \"{source}\" under [sink.redis.fields]")))
+    }
+
+    fn remove_unstored_parts(&self, record: &mut Record) {
+        let Some(named) = &self.options.fields else { return };
+        if !named.has(&Source::Key) {
+            record.key = None;
+        }
+        record.headers.retain(|header| named.has_header(&header.name));
     }
 }
 
@@ -59,7 +84,7 @@ impl Streams {
             start = format!("({last}");
             for (id, fields) in page {
                 offset += 1;
-                if let Some(stored) = entry::restore(topic, &fields)
+                if let Some(stored) = entry::restore(topic, self.options.fields.as_ref(), &fields)
                     && into.send(Stored { offset, timestamp_ms: time_of(&id), ..stored }).await.is_err()
                 {
                     return Ok(());

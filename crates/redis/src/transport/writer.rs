@@ -146,7 +146,7 @@ impl Streams {
 async fn write_all(link: Arc<Link>, queue: Arc<Mutex<mpsc::UnboundedReceiver<Job>>>, streams: Arc<Streams>) {
     let mut broken: Option<SendError> = None;
     while let Some(jobs) = next_batch(&queue).await {
-        let scripts = into_scripts(jobs);
+        let scripts = into_scripts(jobs, &link.options);
         let written = match &broken {
             Some(error) => Err(error.clone()),
             None => write(&link, &scripts, &streams).await,
@@ -178,13 +178,14 @@ async fn next_batch(queue: &Mutex<mpsc::UnboundedReceiver<Job>>) -> Option<Vec<J
 }
 
 /// Divides the jobs into scripts, each for one stream.
-fn into_scripts(mut jobs: Vec<Job>) -> Vec<Vec<Job>> {
+fn into_scripts(mut jobs: Vec<Job>, options: &Options) -> Vec<Vec<Job>> {
     jobs.sort_by(|one, other| one.stream().cmp(&other.stream()));
     let mut scripts: Vec<Vec<Job>> = Vec::new();
     let mut arguments = 0;
     let mut bytes = 0;
     for job in jobs {
-        let own_arguments: usize = job.run.iter().map(entry::arguments).sum();
+        let own_arguments: usize =
+            job.run.iter().map(|message| entry::arguments(message, options.fields.as_ref())).sum();
         arguments += own_arguments;
         bytes += job.bytes;
         let fits = arguments <= SCRIPT_ARGUMENTS && bytes <= SCRIPT_BYTES;
@@ -220,7 +221,7 @@ async fn write(link: &Link, scripts: &[Vec<Job>], streams: &Streams) -> Result<V
             .arg(options.max_age_ms)
             .arg(options.max_length);
         for message in jobs.iter().flat_map(|job| &*job.run) {
-            entry::write(message, link.deduplicates, &mut script);
+            entry::write(message, options.fields.as_ref(), link.deduplicates, &mut script);
         }
         commands.add_command(script);
     }

@@ -32,6 +32,8 @@ pub(super) struct Request<'a> {
     pub(super) deduplicates: bool,
     /// Whether the destination needs a request for each key, and takes many events without one in each.
     pub(super) is_slowed_by_keys: bool,
+    /// Whether the destination calls its topics subjects.
+    pub(super) has_subjects: bool,
 }
 
 /// The slot of a relay in WAL mode. Its name must be unique on the server.
@@ -56,7 +58,7 @@ impl<'a> Outbox<'a> {
     pub(super) fn new(facts: &'a Facts, library: Option<&'a Library>, request: &Request<'_>) -> Self {
         let mut remarks = Remarks::default();
         let known = library.and_then(|library| library.mapping(facts, request.is_polling, &mut remarks));
-        let mut mapping = known.unwrap_or_else(|| guess::mapping(facts, request.is_slowed_by_keys, &mut remarks));
+        let mut mapping = known.unwrap_or_else(|| guess::mapping(facts, request, &mut remarks));
         topic::fit(&mut mapping, facts, &mut remarks);
         Self { facts, library, mapping, state: state::find(facts, library), remarks }
     }

@@ -6,6 +6,7 @@ use walpost_core::connect::postgres_text::{Kind, oid};
 
 use super::draft::listed;
 use super::facts::{Facts, normalized};
+use super::file::Request;
 use super::mapping::{Mapping, Remarks};
 use crate::operations::rows::tables::{is_timestamp, usual_time_column};
 
@@ -66,7 +67,7 @@ pub(super) fn is_payload_name(column: &str) -> bool {
     PAYLOADS.contains(&normalized(column).as_str())
 }
 
-pub(super) fn mapping(facts: &Facts, is_slowed_by_keys: bool, remarks: &mut Remarks) -> Mapping {
+pub(super) fn mapping(facts: &Facts, request: &Request<'_>, remarks: &mut Remarks) -> Mapping {
     let is_name = |column: &str| is_scalar(facts, column) && !facts.is_unused(column);
     let mut mapping = Mapping {
         id: id(facts).map(str::to_owned),
@@ -81,7 +82,7 @@ pub(super) fn mapping(facts: &Facts, is_slowed_by_keys: bool, remarks: &mut Rema
     let is_key = |column: &str| is_scalar(facts, column) || facts.kind(column) == Some(Kind::Bytea);
     let key = facts.find(KEYS, |column| is_key(column) && !facts.is_unused(column)).or(facts.find(KEYS, is_key));
     mapping.key = key.map(str::to_owned);
-    if key.is_none() && is_slowed_by_keys {
+    if key.is_none() && request.is_slowed_by_keys {
         remarks.checks.push("no key column was found, so events have no order.".to_owned());
     } else if key.is_none() {
         mapping.key.clone_from(&mapping.id);
@@ -89,7 +90,10 @@ pub(super) fn mapping(facts: &Facts, is_slowed_by_keys: bool, remarks: &mut Rema
             "no key column was found, so the key is the event's ID. Only events with the same key stay in order.";
         remarks.checks.push(check.to_owned());
     }
-    let topic = facts.find(TOPICS, |column| is_name(column) && !facts.is_integer(column));
+    let is_topic = |column: &str| is_name(column) && !facts.is_integer(column);
+    // Without NATS, a subject is more likely that of an email or of a CloudEvent.
+    let subject = if request.has_subjects { facts.find(&["subject", "natssubject"], is_topic) } else { None };
+    let topic = subject.or(facts.find(TOPICS, is_topic));
     if let Some(column) = topic.filter(|column| normalized(column) == "routingkey") {
         remarks.checks.push(format!(
             "\"{column}\" selects the topic. If it names what must stay in order, make it the key_column."

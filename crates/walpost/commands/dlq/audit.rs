@@ -1,7 +1,8 @@
 //! Describes a change of dead letters for the audit trail.
 
-use walpost_core::dlq::admin::{Filter, Mark};
+use walpost_core::dlq::admin::{Filter, Mark, TimeBound};
 
+use super::age;
 use crate::operations::history::{Audit, Entry, HIDDEN_KEY};
 
 /// The most IDs that an entry lists.
@@ -34,5 +35,9 @@ pub(super) fn subject(filter: &Filter, ids: &[i64]) -> String {
     parts.extend(filter.outbox.as_ref().map(|outbox| format!("outbox {outbox}")));
     parts.extend(filter.topic.as_ref().map(|topic| format!("topic {topic}")));
     parts.extend(filter.key.as_ref().map(|_| format!("key {HIDDEN_KEY}")));
+    parts.extend(filter.committed_before.map(|bound| match bound {
+        TimeBound::At(time) => format!("committed before {}", time.to_rfc3339()),
+        TimeBound::Ago(time) => format!("committed more than {} ago", age(time)),
+    }));
     parts.join(", ")
 }

@@ -147,11 +147,14 @@ pub(super) async fn dlq(
     }
     let mut admin = Admin { settings: polled.settings, table: polled.open(&sql, None).await?, sql };
     if let Dlq::List { filter, .. } | Dlq::Mark(Marking { filter, .. }) = &action {
-        if filter.topic.is_some() {
-            require_wal(polled.settings, "--topic")?;
+        if let Some(topic) = &filter.topic {
+            match admin.table.only_topic(&admin.sql, topic).await? {
+                Some(table) => admin.table = table,
+                None => require_wal(polled.settings, "--topic for a topic that has more than the route")?,
+            }
         }
-        if (filter.since.is_some() || filter.until.is_some()) && !admin.table.has_time() {
-            let what = "--since and --until need a time column";
+        if filter.has_time_bound() && !admin.table.has_time() {
+            let what = "--since, --until and --committed-before need a time column";
             let problem = Problem::new(codes::TIME_COLUMN_NEEDED, what).hint("set outbox.time_column");
             return Err(CommandError::usage(problem).into());
         }
@@ -169,9 +172,11 @@ pub(super) async fn dlq(
             if !marking.filter.ids.is_empty() {
                 admin.find(&marking.filter.ids).await?;
             }
+            // Only an ID or an age shows that the operator means rows that have not failed.
+            let means_waiting_rows = !marking.filter.ids.is_empty() || marking.filter.committed_before.is_some();
             if only_failed {
                 admin.table = admin.table.only_failed();
-            } else if marking.mark == Mark::Drop && marking.filter.ids.is_empty() {
+            } else if marking.mark == Mark::Drop && !means_waiting_rows {
                 admin.refuse_paused_rows().await?;
                 admin.keep_retrying(&marking.filter).await?;
             }
@@ -201,7 +206,7 @@ impl Admin<'_> {
             codes::PAUSED,
             format!("nothing was dropped, because rows wait for the paused topic {topic:?}"),
         )
-        .hint("add --state failed, or name the rows with --id");
+        .hint("add --state failed, or select the rows with --id or --committed-before");
         Err(CommandError::new(Exit::Paused, problem).into())
     }
 

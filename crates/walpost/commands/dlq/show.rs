@@ -17,11 +17,19 @@ const PAYLOAD_BYTES: usize = 2 << 10;
 /// The maximum number of bytes to print for a column, key or header.
 const VALUE_BYTES: usize = 200;
 
-/// Returns the lines that describe the dead letter, its record and its row.
-pub(super) fn lines(settings: &Settings, listed: &Listed, entry: &DeadLetter) -> Vec<Hint> {
+/// Returns the lines that describe the dead letter, its record and its row. `payload_bytes` is the size of the
+/// payload before it was masked.
+pub(super) fn lines(settings: &Settings, listed: &Listed, entry: &DeadLetter, payload_bytes: usize) -> Vec<Hint> {
     let mut lines = metadata_lines(settings, listed);
     if let Some(record) = &entry.record {
-        lines.extend(record_lines(record, entry.row.reference.is_some() || is_cleared(listed, entry), listed.id));
+        lines.extend(record_lines(record));
+        match record.value.as_deref() {
+            None if entry.row.reference.is_some() || is_cleared(listed, entry) => {
+                lines.push("  payload:    not kept".into());
+            }
+            None => lines.push("  payload:    none (tombstone)".into()),
+            Some(payload) => lines.extend(payload_lines(payload, payload_bytes, listed.id)),
+        }
     }
     if is_cleared(listed, entry) {
         lines.push("row:        removed when it was sent".into());
@@ -94,7 +102,7 @@ fn times(count: i64) -> String {
     if count == 1 { "once".to_owned() } else { format!("{count} times") }
 }
 
-fn record_lines(record: &Record, lacks_payload: bool, id: i64) -> Vec<Hint> {
+fn record_lines(record: &Record) -> Vec<Hint> {
     let partition = record.partition.map_or_else(|| "chosen by key".to_owned(), |partition| partition.to_string());
     let fields = [
         "record:".to_owned(),
@@ -108,16 +116,11 @@ fn record_lines(record: &Record, lacks_payload: bool, id: i64) -> Vec<Hint> {
     for header in record.headers.iter().filter(|header| *header.name != *TYPE_HEADER) {
         lines.push(format!("  header:     {} = {}", printable(&header.name), value(header.value.as_deref())).into());
     }
-    match record.value.as_deref() {
-        None if lacks_payload => lines.push("  payload:    not kept".into()),
-        None => lines.push("  payload:    none (tombstone)".into()),
-        Some(payload) => lines.extend(payload_lines(payload, id)),
-    }
     lines
 }
 
 /// Formats the start of the payload as one escaped line, so that it cannot imitate the report's own lines.
-fn payload_lines(payload: &[u8], id: i64) -> Vec<Hint> {
+fn payload_lines(payload: &[u8], real_bytes: usize, id: i64) -> Vec<Hint> {
     let shown = payload.get(..PAYLOAD_BYTES).unwrap_or(payload);
     let cut = if shown.len() < payload.len() {
         Hint::new(format!(", showing the first {}; to see all of it, run: ", shown.len()))
@@ -125,7 +128,7 @@ fn payload_lines(payload: &[u8], id: i64) -> Vec<Hint> {
     } else {
         Hint::default()
     };
-    let heading = Hint::new(format!("  payload:    {} bytes", payload.len())).append(cut);
+    let heading = Hint::new(format!("  payload:    {real_bytes} bytes")).append(cut);
     vec![heading, Hint::new(format!("    {}", printable(&text_or_hex(shown))))]
 }
 

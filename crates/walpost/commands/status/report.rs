@@ -36,7 +36,7 @@ fn is_unheard(status: &Status<'_>) -> bool {
     }
 }
 
-fn report(settings: &Settings, status: &Status<'_>) -> Report {
+pub(super) fn report(settings: &Settings, status: &Status<'_>) -> Report {
     let mut relay = Relay {
         name: Some(settings.name().to_owned()),
         is_polling: settings.is_polling(),

@@ -1,5 +1,7 @@
 //! Reads and routes the rows of the outbox tables for `walpost tail`.
 
+use std::cell::Cell;
+
 use walpost_core::codes;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::problem::Problem;
@@ -26,6 +28,8 @@ pub(super) struct Tables<'a> {
     pub(super) options: &'a Tail,
     /// The outboxes with the filters of the selection.
     pub(super) outboxes: Outboxes,
+    /// Whether a row had no record.
+    pub(super) has_bad_row: Cell<bool>,
 }
 
 impl Tables<'_> {
@@ -120,6 +124,7 @@ impl Tables<'_> {
     /// Returns a record if it has a selected topic, and warns about a row that has no record.
     pub(super) fn selected(&self, routed: Option<Result<Record, RowError>>) -> Option<Record> {
         let warn = |error: &RowError| {
+            self.has_bad_row.set(true);
             output::warning(&Problem::new(codes::TAIL_BAD_ROW, "a row cannot be published").because(error));
         };
         routed?.inspect_err(warn).ok().filter(|record| self.options.selection.has_topic_of(record))

@@ -86,7 +86,8 @@ impl Settings {
     /// Describes the sink for people, such as `Kafka at 127.0.0.1:9092`.
     pub(crate) fn sink_in_words(&self) -> String {
         if let Some(description) = self.description() {
-            return description.destination.escape_debug().to_string();
+            // The text is only shown, so its quotes need no escapes.
+            return description.destination.escape_debug().to_string().replace("\\\"", "\"");
         }
         let name = match &self.sink {
             Sink::Kafka(_) => "Kafka",

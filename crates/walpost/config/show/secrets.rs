@@ -2,7 +2,7 @@
 
 use fancy_regex::{Captures, Regex};
 use toml::de::DeTable;
-use walpost_core::router::template::Template;
+use walpost_core::router::template::{Part, Template};
 use walpost_postgres::ConnectionSettings;
 
 const HIDDEN: &str = "***";
@@ -51,7 +51,8 @@ impl Hider {
         }
         let is_header = is_in(&["outbox.headers."]);
         // Any text beside the placeholders may be a secret.
-        if is_header && Template::parse(value).is_ok_and(|template| template.parts.len() == template.names().count()) {
+        let has_text = |template: Template| template.parts.iter().any(|part| matches!(part, Part::Text(_)));
+        if is_header && Template::parse_header(value).is_ok_and(|template| !has_text(template)) {
             return value.to_owned();
         }
         let is_http_header = if is_header { self.has_webhook } else { key.contains(".headers.") };

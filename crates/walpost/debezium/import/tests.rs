@@ -167,6 +167,26 @@ fn options_that_walpost_cannot_follow_are_decisions() {
 }
 
 #[test]
+fn filter_needs_a_decision_only_if_it_could_drop_an_event() {
+    for (order, pattern, is_negated, needs_decision) in [
+        ("outbox,quiet", "__debezium-heartbeat.*", false, false),
+        ("quiet,outbox", ".*transaction", false, false),
+        ("quiet,outbox", "__debezium-heartbeat.*", true, true),
+        ("quiet,outbox", "__debezium-heartbeat.*|.*outbox", false, true),
+        ("outbox,quiet", ".*transaction", false, true),
+    ] {
+        let filter = format!(
+            r#"{PREFIX},"transforms":"{order}","transforms.quiet.type":"org.apache.kafka.connect.transforms.Filter",
+            "transforms.quiet.predicate":"p","transforms.quiet.negate":"{is_negated}","predicates":"p",
+            "predicates.p.type":"org.apache.kafka.connect.transforms.predicates.TopicNameMatches",
+            "predicates.p.pattern":"{pattern}""#
+        );
+        let toml = import_json(&filter).toml;
+        assert_eq!(!errors(&toml).is_empty(), needs_decision, "{order} {pattern}: {toml}");
+    }
+}
+
+#[test]
 fn a_scripts_variables_keep_their_defaults() {
     let script = r#"#!/bin/sh
 SLOT=${SLOT:-orders}

@@ -120,7 +120,9 @@ pub(crate) async fn query(settings: &Settings) -> Readiness {
         return Readiness::Unauthorized { address };
     }
     let is = |key: &str, expected: &str| response[key].as_str() == Some(expected);
-    if !is("relay", settings.name()) || !is("slot", settings.slot().as_str()) {
+    // The relays of several databases can have the same name, slot and port.
+    let is_of_other_database = response["database"].is_string() && !is("database", settings.connection().database());
+    if !is("relay", settings.name()) || !is("slot", settings.slot().as_str()) || is_of_other_database {
         return Readiness::Other { address };
     }
     let Some(details) = details(&response) else {

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::record::Record;
+use walpost_core::router::Router;
 use walpost_core::router::filter::Filter;
+use walpost_core::router::json_field::Source;
 use walpost_core::router::outbox::{Outbox, Outboxes};
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -91,7 +93,8 @@ impl Selection {
             [(&outbox.router.mapping().id_column, &self.ids), (key, &self.keys), (event_type, &self.types)]
         {
             if !values.is_empty() {
-                narrowed.router.add_filter(Filter { name: name.clone(), values: values.clone(), includes: true });
+                let filter = Filter { name: name.clone(), values: values.clone(), includes: true, checks_type: false };
+                narrowed.router.add_filter(filter);
             }
         }
         narrowed
@@ -119,7 +122,18 @@ pub(crate) async fn prepare(sql: &sql::Session, settings: &Settings) -> Result<V
     if let Some(finding) = support::hidden_erasures(sql).await? {
         return Err(CommandError::refusal(&finding).into());
     }
+    if settings.outboxes().iter().any(|outbox| filters_by_json_field(&outbox.router)) {
+        let findings = support::findings(sql, settings).await?;
+        if let Some(missing) = findings.iter().find(|finding| finding.code == codes::JSON_FUNCTION_MISSING) {
+            let problem = Problem::new(missing.code, "a filter on a JSON field needs the function walpost.json_text");
+            return Err(CommandError::refusal(problem.hint(missing.hint.clone())).into());
+        }
+    }
     if settings.is_polling() { Ok(Vec::new()) } else { Ok(coverage::publications(sql, settings).await?) }
+}
+
+fn filters_by_json_field(router: &Router) -> bool {
+    router.mapping().filters.iter().any(|filter| matches!(router.source(&filter.name), Source::Json(_)))
 }
 
 /// Returns a query for the columns that the router reads.

@@ -40,7 +40,8 @@ impl Added {
         let Self { topic, before, now } = self;
         let message = format!(
             "the topic had {before} partitions and now has {now}. To keep each key in order, the relay still uses only \
-             the first {before}, so other producers now choose different partitions for the same keys"
+             the first {before} for records with a key, so other producers now choose different partitions \
+             for the same keys"
         );
         let hint = "pause the writers, and let the consumers catch up";
         let finding = Finding::warning(codes::TOPIC_PARTITIONS_CHANGED, Subject::topic(topic), message, hint);
@@ -70,6 +71,11 @@ impl FromStr for Added {
             _ => Err(()),
         }
     }
+}
+
+/// Returns whether any record has a key. The others use added partitions at once.
+pub(crate) fn has_keys(settings: &Settings) -> bool {
+    settings.all_outboxes().iter().any(|outbox| !outbox.router.mapping().is_keyless)
 }
 
 /// Returns the change of `partitions`, the setting for `{partition}` in an address.
@@ -150,7 +156,7 @@ pub(crate) async fn synchronize(sql: &sql::Session, settings: &Settings) -> Resu
 
 /// Asks the brokers which topics have more partitions than these counts.
 pub(crate) async fn added(settings: &Settings, stored: &Counts) -> Vec<Added> {
-    let current = match settings.kafka().filter(|_| !stored.is_empty()) {
+    let current = match settings.kafka().filter(|_| !stored.is_empty() && has_keys(settings)) {
         #[cfg(feature = "kafka")]
         Some(kafka) => walpost_kafka::check::higher_counts(kafka, stored.clone()).await,
         _ => Counts::new(),

@@ -191,6 +191,7 @@ mod tests {
             let filter = text.split_once(' ').map(|(kind, values)| Filter {
                 name: "route".to_owned(),
                 includes: kind == "include",
+                checks_type: false,
                 values: values.split(' ').map(str::to_owned).collect(),
             });
             Vec::from_iter(filter)

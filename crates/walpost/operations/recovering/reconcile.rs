@@ -22,7 +22,7 @@ use std::time::Duration;
 use collect::{Collector, Table};
 use matching::Matcher;
 use rewrites::Rewrites;
-use topics::Topics;
+use topics::{Topics, View};
 use walpost_core::codes;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
@@ -130,7 +130,7 @@ pub(crate) async fn compare(
     options.ignored.kinds.extend(unknown_since.is_none().then_some(Kind::Unknown));
     let options = &options;
     let slot = if settings.is_polling() { None } else { Some(slot_copy::create(sql, settings).await?) };
-    let mut collector = Collector::new(sql, settings, options, sought)?;
+    let mut collector = Collector::new(sql, settings, options, View::new(settings, &reader), sought)?;
     collector.read_rows(&tables, Some(options.since)).await?;
     states.read_dead_letters().await?;
     let mut of_tables = Vec::new();

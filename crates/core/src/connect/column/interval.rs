@@ -25,6 +25,24 @@ pub(super) fn read(mode: IntervalHandling, text: &[u8]) -> Result<Value, ValueEr
     Interval::parse(text).map(|interval| interval.value(mode))
 }
 
+/// Returns the length that PostgreSQL's `extract(epoch …)` gives an interval, in microseconds, or `None` if it is
+/// infinite. A year has 365.25 days there, and each remaining month has 30.
+pub(crate) fn interval_micros(text: &[u8]) -> Result<Option<i128>, ValueError> {
+    const HOURS_PER_YEAR: i128 = 365 * 24 + 6;
+    if is_infinite(text) {
+        return Ok(None);
+    }
+    let Interval { years, months, days, hours, minutes, micros } = Interval::parse(text)?;
+    let days = 30 * i128::from(months) + i128::from(days);
+    let hours = HOURS_PER_YEAR * i128::from(years) + 24 * days + i128::from(hours);
+    let minutes = 60 * hours + i128::from(minutes);
+    Ok(Some(60_000_000 * minutes + i128::from(micros)))
+}
+
+fn is_infinite(text: &[u8]) -> bool {
+    matches!(text, b"infinity" | b"-infinity")
+}
+
 /// The parts of an interval, each with its own sign.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Interval {
@@ -39,7 +57,7 @@ pub(super) struct Interval {
 
 impl Interval {
     pub(super) fn parse(text: &[u8]) -> Result<Self, ValueError> {
-        if matches!(text, b"infinity" | b"-infinity") {
+        if is_infinite(text) {
             return Ok(Self::default());
         }
         let mut interval = Self::default();
@@ -168,6 +186,12 @@ mod tests {
             let expected = if text == "1 year " { Ok(Interval { years: 1, ..Interval::default() }) } else { expected };
             assert_eq!(Interval::parse(text.as_bytes()), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn infinite_interval_has_no_length() {
+        assert_eq!(interval_micros(b"1 mon -00:00:00.000001"), Ok(Some(30 * 86_400_000_000 - 1)));
+        assert_eq!([b"infinity".as_slice(), b"-infinity"].map(interval_micros), [Ok(None), Ok(None)]);
     }
 
     #[test]

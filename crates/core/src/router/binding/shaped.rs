@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Finder, KeySource, Placed, Role, Route, Slot, TypedRole};
-use crate::connect::postgres_text::Kind;
+use crate::connect::postgres_text::{Kind, oid};
 use crate::router::json_field::Source;
 use crate::router::shape::{Form, Joined, JoinedPart, Member, Node, ShapedBody, ShapedCell};
 use crate::router::template::{Conversion, Part, Placeholder, Template};
@@ -53,6 +53,8 @@ impl ShapeBinder<'_, '_, '_> {
             parts.push(match part {
                 Part::Text(text) => JoinedPart::Text(text.clone()),
                 Part::Schema => JoinedPart::Text(self.finder.schema.to_owned()),
+                Part::Position => JoinedPart::Position,
+                Part::Transaction => JoinedPart::Transaction,
                 Part::Column(placeholder) => {
                     JoinedPart::Cell(ShapedCell { is_text: true, ..self.cell(placeholder, role)? })
                 }
@@ -99,9 +101,14 @@ impl ShapeBinder<'_, '_, '_> {
             Some(Conversion::Lower) | None => None,
         };
         if let Some(unit) = unit {
-            let accepts = |kind, _| matches!(kind, Kind::Timestamp | Kind::Timestamptz);
-            let time = TypedRole { role, accepts, accepted: "timestamp or timestamptz for |millis and |seconds" };
-            return Ok(bound(self.finder.typed(name, time)?, Form::Epoch(unit, mapping.time_zone.clone())));
+            let accepts = |kind, _| matches!(kind, Kind::Timestamp | Kind::Timestamptz | Kind::Other(oid::INTERVAL));
+            let accepted = "timestamp, timestamptz or interval for |millis and |seconds";
+            let column = self.finder.typed(name, TypedRole { role, accepts, accepted })?;
+            let form = match column.kind {
+                Kind::Other(oid::INTERVAL) => Form::Interval(unit),
+                _ => Form::Epoch(unit, mapping.time_zone.clone()),
+            };
+            return Ok(bound(column, form));
         }
         if let Source::Json(field) = self.router.source(name)
             && !is_payload

@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 
 use super::TimeFormat;
 use crate::codes;
+use crate::connect::column::interval_micros;
 use crate::connect::postgres_text::{Kind, PointInTime, oid, parse_bytea, parse_timestamp, parse_timestamptz};
 use crate::diagnostics::row_error::RowError;
 use crate::router::column::Column;
@@ -24,6 +25,8 @@ pub(in crate::router) enum Form {
     Time(TimeFormat, Option<TimeZone>),
     /// A time as a number of units since 1970, with the microseconds in each unit.
     Epoch(i64, Option<TimeZone>),
+    /// An interval as a number of units, with the microseconds in each unit.
+    Interval(i64),
     /// JSON that the server has validated.
     Json,
     /// A payload that nothing has validated.
@@ -85,13 +88,17 @@ impl ShapedCell {
 
     fn value<'a>(&self, event: &Event<'a>) -> Result<Option<Value<'a>>, RowError> {
         let Some(text) = self.column.text(event)? else { return Ok(None) };
+        let infinite = || self.column.error(codes::VALUE_UNREADABLE, "is infinite, so it is no number");
         let json: Cow<'a, [u8]> = match &self.form {
             Form::Text => return Ok(Some(Value::Text(text.into()))),
             Form::Time(format, zone) => return self.time(format, zone.as_ref(), event),
             Form::Epoch(unit, zone) => {
-                let infinite = || self.column.error(codes::VALUE_UNREADABLE, "is infinite, so it is no number");
                 let micros = self.unix_micros(zone.as_ref(), event)?.ok_or_else(infinite)?;
                 micros.div_euclid(*unit).to_string().into_bytes().into()
+            }
+            Form::Interval(unit) => {
+                let micros = self.column.parse(event, interval_micros)?.flatten().ok_or_else(infinite)?;
+                micros.div_euclid(i128::from(*unit)).to_string().into_bytes().into()
             }
             Form::Field(field) => return self.field(field, text),
             // JSON has no number for NaN and Infinity. PostgreSQL's `to_json` writes a string too.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::cell::{ShapedCell, Value};
 use crate::codes::{self, Code};
 use crate::diagnostics::row_error::RowError;
+use crate::position::{Identity, NO_TIMELINE};
 use crate::router::event::Event;
 
 /// The room for a usual topic, key or header.
@@ -18,6 +19,8 @@ pub(in crate::router) struct Joined(pub(in crate::router) Vec<JoinedPart>);
 pub(in crate::router) enum JoinedPart {
     Text(String),
     Cell(ShapedCell),
+    Position,
+    Transaction,
 }
 
 /// A template's result for one row.
@@ -29,6 +32,7 @@ pub(super) enum Rendered<'j> {
 
 impl Joined {
     pub(super) fn render(&self, event: &Event<'_>) -> Result<Rendered<'_>, RowError> {
+        let Identity { commit_lsn, ordinal, .. } = event.identity;
         let mut out = Vec::with_capacity(USUAL_BYTES);
         for part in &self.0 {
             match part {
@@ -37,6 +41,10 @@ impl Joined {
                     Some(Value::Text(text) | Value::Json(text)) => out.extend_from_slice(&text),
                     None => return Ok(Rendered::Null(cell)),
                 },
+                // The fixed width lets consumers compare the values as text. The timeline is left out, because it
+                // changes if a row is read again after a failover.
+                JoinedPart::Position => out.extend(format!("{:016X}-{ordinal:016X}", commit_lsn.get()).bytes()),
+                JoinedPart::Transaction => out.extend(format!("{:016X}", commit_lsn.get()).bytes()),
             }
         }
         Ok(Rendered::Text(out))
@@ -47,6 +55,11 @@ impl Joined {
         // A column that stands alone needs no copy.
         if let [JoinedPart::Cell(cell)] = &self.0[..] {
             return cell.bytes(event);
+        }
+        // A row that was read from its table has no position. Its identity only orders it among such rows.
+        let is_position = |part: &JoinedPart| matches!(part, JoinedPart::Position | JoinedPart::Transaction);
+        if event.identity.timeline == NO_TIMELINE && self.0.iter().any(is_position) {
+            return Ok(None);
         }
         Ok(match self.render(event)? {
             Rendered::Text(text) => Some(text.into_boxed_slice().into()),

@@ -17,6 +17,8 @@ fn members_become_headers_but_cannot_replace_the_id() {
     let expected =
         [("id", Some(U)), ("a", Some("x\"y")), ("n", Some("1.50")), ("o", Some(r#"{"k": []}"#)), ("z", None)];
     assert_eq!(headers(&record.unwrap()), expected);
+    let listed = with_headers(JSONB, Some(r#"[{"key": "id", "value": "forged"}, {"key": "a", "value": "x\"y"}]"#));
+    assert_eq!(headers(&listed.unwrap()), expected[..2]);
     for empty in [None, Some(""), Some(" "), Some("null"), Some("[]"), Some("{}")] {
         assert_eq!(headers(&with_headers(TEXT, empty).unwrap()), [("id", Some(U))], "{empty:?}");
     }

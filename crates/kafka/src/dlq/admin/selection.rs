@@ -138,13 +138,26 @@ fn to_listed(candidate: Candidate<'_>, now: Timestamp) -> Listed {
 
 /// Returns whether a dead letter matches every condition in the filter.
 fn matches_filter(candidate: Candidate<'_>, filter: &Filter, now: Timestamp) -> bool {
-    let Filter { ids, outbox, topic, key, reason, causes, states, since, until, limit: _, is_by_key: _, event_id: _ } =
-        filter;
+    let Filter {
+        ids,
+        outbox,
+        topic,
+        key,
+        reason,
+        causes,
+        states,
+        since,
+        until,
+        committed_before,
+        limit: _,
+        is_by_key: _,
+        event_id: _,
+    } = filter;
     let Details { table, topic: own_topic, .. } = candidate.details;
     let first_at = candidate.document.first_at;
-    let is_at_or_after = |bound: &TimeBound| match bound {
-        TimeBound::At(time) => first_at >= *time,
-        TimeBound::Ago(time) => age(first_at, now) <= *time,
+    let is_before = |time: Timestamp, bound: TimeBound| match bound {
+        TimeBound::At(bound) => time < bound,
+        TimeBound::Ago(bound) => age(time, now) > bound,
     };
     let has_key = |wanted: &str| candidate.key().is_some_and(|own| *own.key == *wanted.as_bytes());
     let has_in_reason = |part: &str| {
@@ -158,8 +171,9 @@ fn matches_filter(candidate: Candidate<'_>, filter: &Filter, now: Timestamp) -> 
         && (topic.is_none() || topic == own_topic)
         && key.as_deref().is_none_or(has_key)
         && reason.as_deref().is_none_or(has_in_reason)
-        && since.as_ref().is_none_or(is_at_or_after)
-        && !until.as_ref().is_some_and(is_at_or_after)
+        && since.is_none_or(|since| !is_before(first_at, since))
+        && until.is_none_or(|until| is_before(first_at, until))
+        && committed_before.is_none_or(|bound| is_before(candidate.row.commit_time, bound))
 }
 
 /// An empty list allows every value.

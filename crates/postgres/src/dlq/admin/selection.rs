@@ -15,7 +15,9 @@ pub(super) const MATCHES_FILTER: &str = "entry.relay = $1 AND ($2::bigint[] IS N
     AND ($10::timestamptz IS NULL OR entry.first_at >= $10)
     AND ($11::float8 IS NULL OR entry.first_at >= now() - make_interval(secs => $11))
     AND ($12::timestamptz IS NULL OR entry.first_at < $12)
-    AND ($13::float8 IS NULL OR entry.first_at < now() - make_interval(secs => $13))";
+    AND ($13::float8 IS NULL OR entry.first_at < now() - make_interval(secs => $13))
+    AND ($14::timestamptz IS NULL OR entry.commit_time < $14)
+    AND ($15::float8 IS NULL OR entry.commit_time < now() - make_interval(secs => $15))";
 
 /// The relay's open dead letters; `is_selected` is true for those in the
 /// [`Selection`](walpost_core::dlq::admin::Selection).
@@ -27,16 +29,16 @@ pub(super) const SELECTED: &str = "
 WITH flagged AS (
     SELECT entry.id, entry.queue, entry.outbox_schema, entry.outbox_table, entry.key, entry.state, entry.cause,
         entry.marked_at, {is_deferred} AS is_deferred,
-        ({fits} AND ($14::bigint IS NULL OR entry.id <= (
+        ({fits} AND ($16::bigint IS NULL OR entry.id <= (
             SELECT max(id) FROM (
                 SELECT entry.id FROM walpost.dead_letter AS entry
-                WHERE {fits} AND entry.state IN ('waiting', 'replay', 'drop') ORDER BY entry.id LIMIT $14::bigint
+                WHERE {fits} AND entry.state IN ('waiting', 'replay', 'drop') ORDER BY entry.id LIMIT $16::bigint
             ) AS within_limit
         ))) IS TRUE AS matches
     FROM walpost.dead_letter AS entry WHERE entry.relay = $1 AND entry.state IN ('waiting', 'replay', 'drop')
     OFFSET 0
 ), entries AS (
-    SELECT *, matches OR $15::bool AND queue IS NOT NULL
+    SELECT *, matches OR $17::bool AND queue IS NOT NULL
         AND (state = 'waiting' OR state = 'replay' AND (state = ANY ($9)) IS TRUE)
         AND bool_or(matches) OVER (PARTITION BY queue ORDER BY id) AS is_selected
     FROM flagged
@@ -55,6 +57,7 @@ pub(super) struct Parameters<'a> {
     states: Option<Vec<&'static str>>,
     since: (Option<ServerTime>, Option<f64>),
     until: (Option<ServerTime>, Option<f64>),
+    committed_before: (Option<ServerTime>, Option<f64>),
     limit: Option<i64>,
 }
 
@@ -74,12 +77,13 @@ impl<'a> Parameters<'a> {
             states: non_empty(&filter.states).map(|states| states.iter().map(|state| state.word()).collect()),
             since: time_parameters(filter.since),
             until: time_parameters(filter.until),
+            committed_before: time_parameters(filter.committed_before),
             limit: filter.limit.map(i64::from),
         }
     }
 
     /// Returns the parameters in the order that [`MATCHES_FILTER`] expects.
-    pub(super) fn of_filter(&self) -> [&(dyn ToSql + Sync); 14] {
+    pub(super) fn of_filter(&self) -> [&(dyn ToSql + Sync); 16] {
         [
             &self.relay,
             &self.ids,
@@ -94,6 +98,8 @@ impl<'a> Parameters<'a> {
             &self.since.1,
             &self.until.0,
             &self.until.1,
+            &self.committed_before.0,
+            &self.committed_before.1,
             &self.limit,
         ]
     }

@@ -44,6 +44,8 @@ impl Conversion<'_> {
             }
             values.0.insert(property.name.clone(), property.value.clone());
         }
+        let nested = options.values.iter().filter(|(value_type, _)| *value_type == ValueType::Section);
+        values.set_order(&Vec::from_iter(nested.map(|(_, property)| property.name.as_str())));
         if self.omitted.has_sink_login() {
             // The remaining keys may not suffice to find the address.
             let address = build(kind, &values).map(|built| built.address()).unwrap_or_default();

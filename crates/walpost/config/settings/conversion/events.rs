@@ -95,6 +95,12 @@ impl Conversion<'_> {
                     self.error(&section.mode, reason);
                 }
             }
+            if is_structured && let Some(name) = mapping.shape.position_headers().find(|name| name.starts_with("ce_")) {
+                let reason =
+                    conflict(format!("{name} would put the position into the value, which a replay cannot do"))
+                        .hint("give the header a name without ce_, or set mode = \"binary\"");
+                self.error(&section.mode, reason);
+            }
             let source =
                 section.source.value.as_ref().map_or_else(|| default_source(context), |text| text.value.clone());
             let step = CloudEvents::new(&source, is_structured);
@@ -259,6 +265,7 @@ impl Conversion<'_> {
             Source::Json(field) => headers_column == Some(&field.column),
             _ => false,
         };
+        let is_filtered = |column: &str| options.filters.iter().any(|filter| filter.name == column);
         if is_identifying || EventLabel::shows(&name) || name.eq_ignore_ascii_case("id") {
             let reason = conflict(format!(
                 "the header {name:?} cannot be redacted, because its value identifies the event in records and logs"
@@ -274,6 +281,11 @@ impl Conversion<'_> {
                 "{column:?} supplies this header, and headers_column publishes the same member without redaction"
             ))
             .hint("remove this header, and write the rule for the member's own name");
+            self.error(field, reason);
+        } else if let Some(column) = sources.iter().find(|column| is_filtered(column)) {
+            let reason =
+                conflict(format!("{column:?} supplies this header, and the database stores the values of its filter"))
+                    .hint("filter by a column that is not redacted");
             self.error(field, reason);
         } else if let Some(column) = copied {
             let reason = conflict(format!(

@@ -1,5 +1,6 @@
 //! Validates the filters of an `[[outbox]]`.
 
+use walpost_core::router::Mapping;
 use walpost_core::router::filter::Filter;
 
 use super::Conversion;
@@ -15,25 +16,46 @@ type List = Field<Option<Names>>;
 const MAX_VALUES: usize = 1000;
 
 impl Conversion<'_> {
-    pub(super) fn filters(
-        &mut self,
-        file: &raw::File,
-        section: &raw::Outbox,
-        route_column: &str,
-        type_column: &str,
-    ) -> Vec<Filter> {
-        let routes = self.filter(file, route_column, &section.include_routes, &section.exclude_routes);
-        let types = self.filter(file, type_column, &section.include_types, &section.exclude_types);
-        routes.into_iter().chain(types).collect()
+    /// Stored coverage has the filters in this order, so it must not depend on the order of the file.
+    pub(super) fn filters(&mut self, file: &raw::File, section: &raw::Outbox, mapping: &Mapping) -> Vec<Filter> {
+        let routes = self.short_filter(file, &mapping.route_column, &section.include_routes, &section.exclude_routes);
+        let types = self.short_filter(file, &mapping.type_column, &section.include_types, &section.exclude_types);
+        let mut named = Vec::new();
+        for (conditions, includes) in [(&section.include, true), (&section.exclude, false)] {
+            for (name, key) in &conditions.value.0 {
+                self.check_filtered_name(key, name, mapping);
+                let values = self.filter_values(file, key, key.value.clone());
+                named.push(Filter { name: name.clone(), values, includes, checks_type: true });
+            }
+        }
+        named.sort_by(|one, other| one.name.cmp(&other.name));
+        routes.into_iter().chain(types).chain(named).collect()
     }
 
-    fn filter(&mut self, file: &raw::File, name: &str, include: &List, exclude: &List) -> Option<Filter> {
+    fn short_filter(&mut self, file: &raw::File, name: &str, include: &List, exclude: &List) -> Option<Filter> {
         let includes = include.value.is_some();
         if includes && exclude.value.is_some() {
             self.error(exclude, conflict(format!("{} is set too", include.key)).hint("remove one of the two"));
         }
         let key = if includes { include } else { exclude };
-        let mut values = key.value.as_ref()?.0.clone();
+        let values = self.filter_values(file, key, key.value.as_ref()?.0.clone());
+        Some(Filter { name: name.to_owned(), values, includes, checks_type: false })
+    }
+
+    fn check_filtered_name<T>(&mut self, key: &Field<T>, name: &str, mapping: &Mapping) {
+        let documents = [Some(&mapping.payload_column), mapping.headers_column.as_ref(), mapping.trace_column.as_ref()];
+        if name.is_empty() || name.contains('\0') {
+            self.error(key, "the name is empty or has a zero byte; write that of a column");
+        } else if documents.into_iter().flatten().any(|document| document == name) {
+            let reason = conflict(format!("{name:?} holds event data, and the database stores a filter's values"))
+                .hint("name one value of it in json_fields, and use that");
+            self.error(key, reason);
+        } else if mapping.is_keyless && name == mapping.key_column {
+            self.error(key, conflict("the key has no value, because has_key is false").hint("remove one of the two"));
+        }
+    }
+
+    fn filter_values<T>(&mut self, file: &raw::File, key: &Field<T>, mut values: Vec<String>) -> Vec<String> {
         if file.source.mode.value == Mode::Poll {
             let reason = conflict("a polled row has one status, so it cannot wait for a second relay")
                 .hint("remove this key, or use WAL mode");
@@ -51,6 +73,6 @@ impl Conversion<'_> {
         // Reordering a list must not look like a new filter to pruning.
         values.sort_unstable();
         values.dedup();
-        Some(Filter { name: name.to_owned(), values, includes })
+        values
     }
 }

@@ -115,7 +115,10 @@ fn overlapping_rule(router: &Router, redactor: &Redactor, name: &str) -> Option<
         return Some(format!("the path {path}"));
     }
     match steps_from(router.mapping().headers_column.as_deref()?)?.first() {
-        Some(header) => redactor.redacts_header(header).then(|| format!("the header {header:?}")),
-        None => redactor.first_header().map(|header| format!("the header {header:?}")),
+        // In a list of headers, an index can lead to any of them.
+        Some(header) if header.parse::<usize>().is_err() => {
+            redactor.redacts_header(header).then(|| format!("the header {header:?}"))
+        }
+        _ => redactor.first_header().map(|header| format!("the header {header:?}")),
     }
 }

@@ -191,7 +191,7 @@ impl Conversion<'_> {
         mapping.orders_across_topics = section.order_across_topics.value.unwrap_or(key_has_several_topics && !is_kafka);
         let mut values = file.destinations.iter().flat_map(|options| &options.values);
         mapping.has_type_header = values.any(|(_, property)| walpost_sink::uses_type(&property.name, &property.value));
-        mapping.filters = self.filters(file, section, &router.mapping().route_column, &mapping.type_column);
+        mapping.filters = self.filters(file, section, &mapping);
         match Router::of_connector(mapping, router.connector().clone()) {
             Ok(router) => Some(router),
             // Debezium's options are valid by now, so only the regex router can be wrong.

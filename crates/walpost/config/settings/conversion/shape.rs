@@ -30,7 +30,7 @@ impl Conversion<'_> {
         self.check_header_names(section, router);
         let mut constant_headers = Vec::new();
         for header in &section.headers.value.0 {
-            match Template::parse(&header.value) {
+            match Template::parse_header(&header.value) {
                 Ok(template) => match template.constant() {
                     Some(value) => constant_headers.push((header.name.clone(), value.to_owned())),
                     None => shape.headers.push((header.name.clone(), template)),
@@ -129,13 +129,19 @@ impl Conversion<'_> {
         }
     }
 
-    /// Rejects a placeholder for a column that the poller changes.
+    /// Rejects a placeholder for a column that the poller changes, and one for a position.
     pub(super) fn reject_changing_columns(&mut self, file: &raw::File, outboxes: &[Outbox], poll: &poll::Options) {
         let poll::Columns { status, attempt_count, next_attempt_at, last_error, sent_at, claim_token, .. } =
             &poll.columns;
         let changing = [status, attempt_count, next_attempt_at, last_error, sent_at, claim_token];
         for (section, Outbox { router, .. }) in file.outboxes.iter().zip(outboxes) {
             let shape = &router.mapping().shape;
+            if let Some(name) = shape.position_headers().next() {
+                let reason =
+                    conflict(format!("a polled row has no position in the WAL, which the header {name:?} needs"))
+                        .hint(format!("use the ID column, as in \"{{{}}}\", or use WAL mode", poll.columns.id));
+                self.error(&section.headers, reason);
+            }
             for name in shape.names() {
                 let Some(column) = router.source(name).column() else { continue };
                 if !changing.iter().any(|changing| *changing == column) {

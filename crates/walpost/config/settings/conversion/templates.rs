@@ -46,7 +46,7 @@ impl Topic {
             if template.placeholders().all(|placeholder| *placeholder == route) {
                 let parts = template.parts.iter().map(|part| match part {
                     Part::Text(text) => text,
-                    Part::Column(_) => ROUTE,
+                    Part::Column(_) | Part::Position | Part::Transaction => ROUTE,
                     Part::Schema => "${schema}",
                 });
                 return Ok(Self::OfRoute { replacement: parts.collect(), is_lower });

@@ -18,7 +18,7 @@ use walpost_postgres::wal::temporary::TemporarySlot;
 
 use super::buckets::{Buckets, Entry, Row, Source};
 use super::rewrites::Rewrites;
-use super::topics::{self, Found, Topics};
+use super::topics::{Found, Topics, View};
 use super::{Gaps, Reconcile};
 use crate::compare::{self, Fingerprint};
 use crate::config::Settings;
@@ -66,6 +66,7 @@ pub(super) struct Collector<'a> {
     sql: &'a sql::Session,
     settings: &'a Settings,
     options: &'a Reconcile,
+    view: View,
     /// Each topic's number in entries, and the earliest timestamp that one of its records may have.
     topics: BTreeMap<Arc<str>, (u32, i64)>,
     pub(super) buckets: Buckets,
@@ -81,6 +82,7 @@ impl<'a> Collector<'a> {
         sql: &'a sql::Session,
         settings: &'a Settings,
         options: &'a Reconcile,
+        view: View,
         sought: BTreeSet<String>,
     ) -> Result<Self, CommandError> {
         let buckets = Buckets::new()?;
@@ -88,6 +90,7 @@ impl<'a> Collector<'a> {
             sql,
             settings,
             options,
+            view,
             topics: BTreeMap::new(),
             buckets,
             latest: options.since,
@@ -139,7 +142,7 @@ impl<'a> Collector<'a> {
             while let Some(row) = rows.next().await? {
                 bar.inc(1);
                 let Some(routed) = preview::route(&mut preview, sql, &row.insert).await? else { continue };
-                let record = routed.ok().map(|record| topics::as_stored(settings, record));
+                let record = routed.ok().map(|record| self.view.as_stored(record));
                 match (since.and_then(|_| self.compared_time(&row)), record) {
                     (Some(time), record) => {
                         let is_rewritten = rewrites.as_ref().is_some_and(|rewrites| rewrites.may_include(&row));
@@ -221,7 +224,7 @@ impl<'a> Collector<'a> {
         let margin_ms = i64::try_from(margin.as_millis()).unwrap_or(i64::MAX);
         for (name, &(topic, earliest)) in &self.topics {
             let mut written = Ok(());
-            let read = reader.read(name, earliest.saturating_sub(margin_ms).max(0), |record| {
+            let read = reader.read(name, earliest.saturating_sub(margin_ms).max(0), &self.view, |record| {
                 bar.inc(1);
                 let label = compare::event_id(record.headers);
                 self.sought.remove(label.trim_matches('"'));
@@ -246,7 +249,7 @@ impl<'a> Collector<'a> {
         while let Some(message) = changes.next().await? {
             if let Some(Ok(record)) = preview::route(&mut preview, self.sql, &message).await? {
                 bar.inc(1);
-                self.buckets.push(&Entry::mark(Source::InFlight, &topics::as_stored(self.settings, record)))?;
+                self.buckets.push(&Entry::mark(Source::InFlight, &self.view.as_stored(record)))?;
             }
         }
         Ok(slot.close().await?)

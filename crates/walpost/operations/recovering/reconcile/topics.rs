@@ -53,6 +53,10 @@ impl Topics {
         if let Some(destination) = settings.destination().filter(|_| settings.can_read_back())
             && let Some(reader) = sink_check::connect(destination).await.map_err(read_error)?.reader()
         {
+            if let Some(obstacle) = reader.obstacle() {
+                let problem = Problem::new(codes::CONFIG_CONFLICT, "cannot reconcile").because(obstacle);
+                return Err(CommandError::new(Exit::Configuration, problem));
+            }
             return Ok(Self::Other(reader));
         }
         let what = format!("cannot reconcile: walpost cannot read events back from the {} sink", settings.sink_type());
@@ -81,12 +85,14 @@ impl Topics {
         &mut self,
         topic: &str,
         since_ms: i64,
+        view: &View,
         mut visit: impl FnMut(Found<'_>),
     ) -> Result<(), CommandError> {
         match self {
             #[cfg(feature = "kafka")]
             Self::Kafka(reader, _) => {
                 let read = reader.read(topic, since_ms, |record| {
+                    let record = &compare::without_headers(record, &view.position_headers);
                     let fingerprint = Fingerprint::found_by(topic, record, compare::ID_HEADER);
                     let headers = &record.headers;
                     visit(Found { fingerprint, headers, offset: record.offset, timestamp_ms: record.timestamp_ms });
@@ -100,6 +106,7 @@ impl Topics {
                         for (name, _) in &mut record.headers {
                             *name = neutral_name(name);
                         }
+                        record.headers.retain(|(name, _)| !view.position_headers.contains(name));
                         let headers = record.headers.iter().map(|(name, value)| (name.as_str(), Some(&value[..])));
                         let headers = &compare::unordered(headers);
                         let fingerprint = Fingerprint::stored(topic, &record, headers);
@@ -157,16 +164,40 @@ impl Topics {
     }
 }
 
-/// Returns a record as [`Topics::read`] would find it.
-pub(super) fn as_stored(settings: &Settings, record: Record) -> Record {
-    if settings.destination().is_none() {
-        return record;
+/// The parts of a record that are compared.
+pub(super) struct View {
+    position_headers: Vec<String>,
+    /// `None` for Kafka.
+    reader: Option<Arc<dyn Reader>>,
+}
+
+impl View {
+    pub(super) fn new(settings: &Settings, topics: &Topics) -> Self {
+        let position_headers = compare::position_headers(settings);
+        match topics {
+            #[cfg(feature = "kafka")]
+            Topics::Kafka(..) => Self { position_headers, reader: None },
+            Topics::Other(reader) => {
+                let position_headers = position_headers.iter().map(|name| neutral_name(name)).collect();
+                Self { position_headers, reader: Some(Arc::clone(reader)) }
+            }
+        }
     }
-    let names: Vec<String> = record.headers.iter().map(|header| neutral_name(&header.name)).collect();
-    let values = record.headers.iter().map(|header| header.value.as_deref());
-    let headers = compare::unordered(names.iter().map(String::as_str).zip(values)).into_iter();
-    let headers = headers.map(|(name, value)| Header { name: name.into(), value: value.map(Bytes::copy_from_slice) });
-    Record { headers: headers.collect(), ..record }
+
+    /// Returns a record as [`Topics::read`] would find it.
+    pub(super) fn as_stored(&self, mut record: Record) -> Record {
+        if let Some(reader) = &self.reader {
+            reader.remove_unstored_parts(&mut record);
+            let names: Vec<String> = record.headers.iter().map(|header| neutral_name(&header.name)).collect();
+            let values = record.headers.iter().map(|header| header.value.as_deref());
+            let headers = compare::unordered(names.iter().map(String::as_str).zip(values)).into_iter();
+            let headers =
+                headers.map(|(name, value)| Header { name: name.into(), value: value.map(Bytes::copy_from_slice) });
+            record.headers = headers.collect();
+        }
+        record.headers.retain(|header| self.position_headers.iter().all(|name| **name != *header.name));
+        record
+    }
 }
 
 /// The bindings of CloudEvents have different prefixes.
