@@ -137,7 +137,11 @@ impl DlqAdmin {
         let by_key = format!(
             "AND entry.id = ANY (ARRAY(SELECT id FROM walpost.dead_letter WHERE relay = $1 AND {IS_ORDINARY} AND id > $17))"
         );
-        let query = sql(LIST).replace("{by_key}", if filter.is_by_key { &by_key } else { "" });
+        // With stale statistics, it would also read them through an index of the relay, unless no index serves the filter.
+        let query = match filter.is_by_key {
+            true => sql(&LIST.replace("{fits}", "({fits}) IS TRUE")).replace("{by_key}", &by_key),
+            false => sql(LIST).replace("{by_key}", ""),
+        };
         self.session.query(&query, &all).await?.iter().map(listed).collect()
     }
 
