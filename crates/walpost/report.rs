@@ -63,6 +63,8 @@ pub(crate) struct Route {
     pub(crate) limit: RateLimit,
     /// Whether an event that waits for its topic holds the later ones of its key in other topics too.
     pub(crate) holds_keys_in_all_topics: bool,
+    /// The topics in which events wait for that reason now.
+    pub(crate) delayed_topics: Vec<String>,
 }
 
 /// The WAL that the slot retains.
@@ -200,7 +202,10 @@ impl Report {
         if let Some(route) = self.route.as_ref().filter(|_| self.has_backlog || self.events.have_backlog()) {
             text = text.also(route.limit_text());
         }
-        if self.events.dlq.deferred > 0
+        if let Some(route) = self.route.as_ref().filter(|route| !route.delayed_topics.is_empty()) {
+            let topics = repeats::first_few(&route.delayed_topics);
+            text = text.also(format!("their keys wait in all topics, which delays {topics}"));
+        } else if self.events.dlq.deferred > 0
             && self.events.dlq.parked == 0
             && self.events.keeps_up()
             && has_only_closed_routes
@@ -240,6 +245,7 @@ impl Route {
             destination: settings.sink_in_words(),
             limit: settings.limits().rate(),
             holds_keys_in_all_topics: settings.orders_several_topics() && !settings.has_topic_queues(),
+            delayed_topics: Vec::new(),
         }
     }
 
@@ -293,6 +299,7 @@ mod tests {
             relay: Relay { name: Some("orders".to_owned()), is_polling: false, instances: 0, is_standby: false },
             route: Some(Route {
                 holds_keys_in_all_topics: false,
+                delayed_topics: Vec::new(),
                 outboxes: vec!["public.outbox".to_owned()],
                 destination: "Kafka at k:9092".to_owned(),
                 limit: RateLimit::default(),

@@ -210,6 +210,8 @@ fn documented_configurations_are_valid() {
             }
             if block.starts_with("[sink.webhook.") {
                 config += "[sink]\ntype = 'webhook'\n[sink.webhook]\nurl = 'https://example.com'\n";
+            } else if block.starts_with("[sink.redis.") {
+                config += "[sink]\ntype = 'redis'\n[sink.redis]\nurl = 'redis://127.0.0.1'\n";
             } else if (reconciles || block.contains("[sink.")) && !block.contains("[sink]") {
                 config += "[sink]\ntype = \"kafka\"\n";
             } else if !block.contains("[sink") && !is_whole {

@@ -117,6 +117,11 @@ pub(super) async fn deleted_rows(context: &Context) -> Checked {
 /// makes that slow.
 pub(super) async fn retrying_rows(context: &Context) -> Checked {
     let Some(table) = context.table().await? else { return Ok(Vec::new()) };
+    let pauses = context.pauses().await?;
+    if pauses.relay.is_some() {
+        // A row keeps its last error, but a paused relay retries nothing.
+        return Ok(Vec::new());
+    }
     let reasons = table.retry_reasons(context.sql().await?).await?;
     let summary = if context.user == User::Start { None } else { context.summary().await? };
     if !summary.map_or(!reasons.is_empty(), |summary| summary.retrying > 0) {
@@ -152,7 +157,10 @@ pub(super) async fn progress(context: &Context) -> Checked {
     let settings = &polled.options.settings;
     let mut findings = Vec::new();
     let failed = summary.dead + summary.retrying;
-    if summary.parked > 0 || (failed > 0 && polled::keeps_order(polled.options)) {
+    let is_paused = context.pauses().await?.relay.is_some();
+    let has_blockers = summary.parked > 0 || (failed > 0 && polled::keeps_order(polled.options));
+    let waits_only_for_resume = is_paused && summary.dead == 0 && summary.retrying > 0;
+    if has_blockers && !waits_only_for_resume {
         let events = Events::of_table(summary.dead, summary.retrying, summary.parked_rows);
         findings.push(events.blocked_keys(subject(polled)));
     }
@@ -163,7 +171,7 @@ pub(super) async fn progress(context: &Context) -> Checked {
     findings.extend(guard.and_then(|guard| guard.error()));
     let patience = settings.idle_interval + BATCH_TIME + round_time(settings.rate_limit);
     if !summary.instances.is_empty()
-        && context.pauses().await?.relay.is_none()
+        && !is_paused
         && let Some(StuckRow { id, locker }) = stuck_row(context.sql().await?, &table, patience).await?
     {
         let message = format!("row {id} is due, but has not moved for {} s", patience.as_secs());

@@ -64,7 +64,7 @@ fn filter_that_could_miss_its_rows_is_refused() {
         ("{ price = 1 }", "expected text-like types, uuid, integers or boolean"),
         ("{ version = '02' }", "leading zero"),
         ("{ is_test = 'true' }", "without quotes"),
-        ("{ regoin = 'eu' }", "option \"outbox.include\" needs it"),
+        ("{ regoin = 'eu' }", "[column_missing] … no column \"regoin\""),
         ("{ version = 1.5 }", "expected a string, an integer or a boolean"),
         ("{ version = [] }", "list 1 to"),
         ("{ payload = '1' }", "[config_conflict] … json_fields"),

@@ -98,6 +98,34 @@ fn paused_topic_waits_in_order_while_the_others_flow() {
 }
 
 #[test]
+fn paused_poller_does_not_report_its_last_failure() {
+    let shop = start(Mode::Poll);
+    for payload in ["1", "2"] {
+        shop.insert("refund", "a", payload).unwrap();
+    }
+    eventually("the failure", || call(&shop, "status").output.contains("[poll_rows_retrying]"));
+    call(&shop, "pause").assert_success();
+    eventually("a healthy status", || call(&shop, "status").code() == Some(0));
+    call(&shop, "resume").assert_success();
+    eventually("the failure again", || call(&shop, "status").output.contains("[poll_rows_retrying]"));
+}
+
+#[test]
+fn status_names_the_topic_that_waits_behind_a_paused_one() {
+    let mut shop = prepare(Mode::Wal);
+    shop.create_topic(BILLING).unwrap();
+    shop.configure(|config| config.outbox_key("order_across_topics", "true")).unwrap();
+    shop.call_as(Role::Administrator, &["init", "--grant-to", Role::Relay.name()]).unwrap().assert_success();
+    shop.start_instances().unwrap();
+    call(&shop, &format!("pause --topic {}", shop.topic(BILLING))).assert_success();
+    shop.insert(BILLING, "a", "1").unwrap();
+    shop.insert(ORDERS, "a", "2").unwrap();
+    let delayed = format!("which delays {:?}", shop.topic(ORDERS));
+    eventually("the delayed topic", || call(&shop, "status").output.contains(&delayed));
+    assert_eq!(values(&shop, ORDERS), [""; 0]);
+}
+
+#[test]
 fn first_start_is_paused_too() {
     for mode in MODES {
         let mut shop = prepare(mode);

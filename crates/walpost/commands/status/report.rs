@@ -53,11 +53,15 @@ pub(super) fn report(settings: &Settings, status: &Status<'_>) -> Report {
     // While no event is parked, the counts of the failed and retrying ones say all.
     findings.retain(|finding| finding.code != codes::POLL_KEYS_BLOCKED || finding.is_error());
     let events = events(status);
+    let mut route = Route::of(settings);
+    if let Some(Source::Slot(_, DlqStatus::Open(tally))) = status.source {
+        route.delayed_topics = tally.following_topics.iter().map(|(topic, _)| format!("{topic:?}")).collect();
+    }
     Report {
         findings,
         state: (status.state() == Some(State::Unknown)).then(|| "delivery: unknown".to_owned()),
         relay,
-        route: Some(Route::of(settings)),
+        route: Some(route),
         flow: status.delivery.as_ref().and_then(|delivery| flow(settings, delivery, &events)),
         has_backlog: status.delivery.as_ref().is_some_and(|delivery| delivery.is_backlog),
         events,

@@ -24,7 +24,7 @@ pub(super) async fn run(command: io::Result<Command>) -> Answer {
             Ok(report) => return Answer { is_healthy: status.success(), report: Ok(report) },
             Err(_) => first_error(&errors).unwrap_or_else(|| format!("walpost status has ended with {status}")),
         },
-        Ok(Err(error)) => format!("cannot run walpost status: {error}"),
+        Ok(Err(error)) => format!("cannot start the process that checks this relay: {error}"),
         Err(_) => format!("walpost status has not finished within {} s", TIME_LIMIT.as_secs()),
     };
     Answer { is_healthy: false, report: Err(failure) }
