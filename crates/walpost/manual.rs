@@ -85,6 +85,7 @@ pages! {
     "runbook-details"
     "scaling"
     "security"
+    "several-relays"
     "testing"
     "testing-applications"
     "tracing"

@@ -200,7 +200,7 @@ struct FilterArgs {
     #[arg(long, value_name = "TIME")]
     until: Option<Time>,
     /// Committed before this time, date or age
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", hide_short_help = true)]
     #[arg(long_help = "Committed before this time, date or age; in poll mode, it goes by the time column")]
     committed_before: Option<Time>,
     /// Select at most this many
