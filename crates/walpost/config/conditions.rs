@@ -56,7 +56,7 @@ fn read_spellings(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlRead
     match value.get_ref() {
         DeValue::String(_) => Text::read(value, key, reader).map(|text| vec![text.value]),
         DeValue::Integer(_) => to_property_string(value, key, reader).map(|number| vec![number]),
-        // PostgreSQL writes a boolean column as one letter, and a JSON field has the word.
+        // PostgreSQL writes a boolean column as `t` or `f`, but a JSON field has `true` or `false`.
         DeValue::Boolean(true) => Some(vec!["t".to_owned(), "true".to_owned()]),
         DeValue::Boolean(false) => Some(vec!["f".to_owned(), "false".to_owned()]),
         other => {
