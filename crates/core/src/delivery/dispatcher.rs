@@ -19,6 +19,7 @@ mod admission;
 mod by_key;
 mod closed_routes;
 mod queued;
+mod read_ahead;
 mod replay;
 mod retry;
 
@@ -26,6 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use closed_routes::{ClosedTopic, MIN_PAUSE};
+pub(crate) use read_ahead::ReadAhead;
 use retry::{FatalError, Flow};
 #[cfg(test)]
 pub(crate) use {admission::SPAN, replay::REPLAY_SPAN};
@@ -53,6 +55,7 @@ pub(crate) struct Dispatcher<P> {
     /// The configured limits on pending items, and the lower ones that the sink asks for.
     capacity: Window,
     window: Window,
+    pub(crate) read_ahead: ReadAhead,
     /// An item that exceeds the window, and waits for pending records to settle.
     overflow: Option<Item>,
     /// The position after the next item to enter the ledger, if that item belongs to no transaction.
@@ -128,6 +131,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             dlq,
             capacity,
             window: capacity,
+            read_ahead: ReadAhead::default(),
             overflow: None,
             standalone_end: None,
             flow: Flow::Normal,
@@ -229,6 +233,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Returns the next command for the DLQ store. Returns a write only if `allow_writes` is set.
     pub(crate) fn next_command(&mut self, allow_writes: bool, now: Moment) -> Option<DlqCommand> {
         let drain_window = Window { records: self.window.records / 2, bytes: self.window.bytes / 2 };
+        // Further appends wait in the tracker, so that the read of a page does not queue behind a whole burst.
+        let allow_writes = allow_writes && !self.dlq.has_submitted_enough(self.window.records);
         self.dlq.next_command(&self.ledger, allow_writes, drain_window, now)
     }
 
@@ -266,9 +272,13 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Settles a row whose dead letter is now durable.
     pub(crate) fn dead_lettered(&mut self, ticket: Ticket, is_new: bool) {
         self.cancel_replays_after_separated(ticket);
+        let is_append = self.dlq.is_first_write_an_append();
         if !self.dlq.write_confirmed(ticket, is_new) {
             self.stale_reports += 1;
             return;
+        }
+        if is_append && let Some(item) = self.ledger.item(ticket) {
+            self.read_ahead.appended(item.weight());
         }
         let report = self.ledger.finish_dead_letter(ticket);
         debug_assert_eq!(report, Report::Answered, "a dead letter is durable before its ticket settles");
@@ -278,6 +288,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Expires timers without publishing anything.
     pub(crate) fn tick(&mut self, now: Moment) {
         self.advance_flow(now);
+        self.read_ahead.tick(now);
         self.full_until = self.full_until.filter(|until| now < *until);
     }
 
@@ -534,12 +545,13 @@ impl<P: Copy + Ord> Dispatcher<P> {
     }
 
     fn begin_dead_letter(&mut self, ticket: Ticket, cause: Cause, now: Moment) {
-        let Some(Item { identity, made, origin }) = self.ledger.item(ticket) else { return };
+        let Some(item @ Item { identity, made, origin }) = self.ledger.item(ticket) else { return };
         let identity = *identity;
         match (origin, made, cause) {
             (Origin::Log(row), Ok(record), Cause::Queued(reason)) => {
                 let probe_at = self.first_probe_at(&record.topic, now);
                 self.dlq.queue_append(ticket, identity, row, &record.topic, reason, probe_at);
+                self.read_ahead.begin_append(item.weight());
             }
             (Origin::Log(row), _, cause) => self.dlq.queue_write(ticket, identity, cause, row),
             (Origin::Queued(queued), _, cause) => {

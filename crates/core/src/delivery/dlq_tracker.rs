@@ -77,6 +77,8 @@ pub(crate) struct DlqTracker {
     pub(crate) topics: TopicQueues,
     /// The latest row that was appended to a topic's queue.
     last_append: Ticket,
+    /// The latest row whose write has been submitted.
+    last_submitted: Ticket,
     /// The table names under which each relation has, or had, dead letters.
     pub(crate) table_names: TableNames,
 
@@ -191,6 +193,7 @@ impl DlqTracker {
             }),
             topics: TopicQueues::default(),
             last_append: Ticket(0),
+            last_submitted: Ticket(0),
             writes: Queue::default(),
             blocked_by: None,
             decided_until: Ticket(0),
@@ -333,6 +336,7 @@ impl DlqTracker {
         let may_write = allow_writes && !self.is_next_write_blocked(ledger);
         let next_write = if may_write { self.writes.submit_next() } else { None };
         if let Some(write) = next_write {
+            self.last_submitted = self.last_submitted.max(write.ticket);
             return Some(DlqCommand::Write(write.ticket, write.cause.clone()));
         }
         if self.inventory == InventoryState::Needed {

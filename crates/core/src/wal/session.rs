@@ -84,7 +84,7 @@ use shutdown::Loss;
 pub use status::View;
 
 pub use crate::delivery::bisection::Bisection;
-use crate::delivery::dispatcher::Dispatcher;
+use crate::delivery::dispatcher::{Dispatcher, ReadAhead};
 use crate::delivery::dlq_tracker::DlqTracker;
 use crate::delivery::ledger::{Item, Ledger, Origin};
 use crate::delivery::throttle::Throttle;
@@ -167,6 +167,7 @@ impl Session {
             dispatcher.enable_transactions(bisection);
         }
         dispatcher.throttle = Throttle::new(settings.rate_limit);
+        dispatcher.read_ahead = ReadAhead::new(settings.drain_timeout / 2);
         dispatcher.retry_limits = settings.retry_limits;
         dispatcher.set_isolates_keys(settings.isolates_keys);
         dispatcher.addresses_by_key = settings.addresses_by_key;

@@ -14,11 +14,16 @@ const MAX_AHEAD: usize = 50_000;
 impl<P: Copy + Ord> Dispatcher<P> {
     /// Whether the source may call [`admit`](Self::admit).
     pub(crate) fn has_room(&self) -> bool {
-        let has_entries = self.ledger.span() < max_span(self.window);
+        let window = self.admission_window();
+        let has_entries = self.ledger.span() < max_span(window);
         let pending = self.ledger.pending();
         // Only a window that has shrunk can be smaller than several pending items.
-        let has_bytes = pending.bytes <= self.window.bytes || pending.records == 1;
-        self.overflow.is_none() && pending.records < self.window.records && has_entries && has_bytes
+        let has_bytes = pending.bytes <= window.bytes || pending.records == 1;
+        self.overflow.is_none() && pending.records < window.records && has_entries && has_bytes
+    }
+
+    fn admission_window(&self) -> Window {
+        self.read_ahead.widen(self.window).within(self.capacity)
     }
 
     /// Limits the pending items to `window`, or to the capacity if that is smaller. Items that are already pending
@@ -54,10 +59,10 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     /// A row larger than the whole budget fits when nothing else is pending.
     fn fits(&self, item: &Item) -> bool {
+        let window = self.admission_window();
         let pending = self.ledger.pending();
         pending.records == 0
-            || (pending.records < self.window.records
-                && pending.bytes.saturating_add(item.weight()) <= self.window.bytes)
+            || (pending.records < window.records && pending.bytes.saturating_add(item.weight()) <= window.bytes)
     }
 }
 

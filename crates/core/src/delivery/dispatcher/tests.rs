@@ -3,7 +3,6 @@
 use crate::codes;
 use crate::problem::Problem;
 use crate::protocol::lsn::Lsn;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
@@ -22,17 +21,28 @@ fn dispatcher(count: u64) -> Dispatcher<Lsn> {
 fn dispatcher_with(count: u64, policy: Policy) -> Dispatcher<Lsn> {
     let mut ledger = Ledger::new(Ticket(0), Lsn::new(1), None);
     for ordinal in 0..count {
-        let identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal };
-        let (topic, headers) = (Arc::from("topic"), Headers::new());
-        let (key, value, timestamp_ms, is_dated_by_row, partition) = (None, None, 0, false, None);
-        let made = Ok(Record { identity, topic, key, value, headers, timestamp_ms, is_dated_by_row, partition });
-        ledger.issue(Item { identity, made, origin: Origin::Log(WalRow::default()) });
+        ledger.issue(item(ordinal));
     }
     let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(1), 0);
     let dlq = DlqTracker::new(policy, Inventory::default(), backoff.clone());
     let mut dispatcher = Dispatcher::new(ledger, dlq, backoff, Window { records: 100, bytes: 1 << 20 });
     assert_eq!(dispatcher.next_publication(NOW), Some(Ticket(0)));
     dispatcher
+}
+
+fn item(ordinal: u64) -> Item {
+    let identity = Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal };
+    let record = Record {
+        identity,
+        topic: "topic".into(),
+        key: None,
+        value: None,
+        headers: Headers::new(),
+        timestamp_ms: 0,
+        is_dated_by_row: false,
+        partition: None,
+    };
+    Item { identity, made: Ok(record), origin: Origin::Log(WalRow::default()) }
 }
 
 fn failure(class: Class) -> Failure {
@@ -165,4 +175,35 @@ fn replay_passing_a_held_row_keeps_the_bisection() {
     dispatcher.delivery_reported(Delivery { ticket: Ticket(1), outcome: Ok(()) }, later);
     assert_eq!([Some(Ticket(2)), Some(Ticket(3))], [0, 1].map(|_| dispatcher.next_publication(later)));
     assert_eq!(dispatcher.bisection, Bisection::default(), "settled rows are no longer suspects");
+}
+
+#[test]
+fn burst_for_a_paused_topic_does_not_fill_the_window_of_the_sink() {
+    let mut dispatcher = dispatcher_with(1, Policy::default());
+    dispatcher.delivery_reported(Delivery { ticket: Ticket(0), outcome: Ok(()) }, NOW);
+    dispatcher.dlq.deferral.has_topic_queues = true;
+    dispatcher.dlq.deferral.may_append = true;
+    dispatcher.paused_topics.insert("topic".into(), Cause::Queued(Deferred::behind("topic", false).into()));
+    dispatcher.read_ahead = ReadAhead::new(Duration::from_secs(4));
+    dispatcher.set_window(Window { records: 10, bytes: 1 << 20 });
+    let mut ordinals = 1..;
+    let mut pending_in_rounds = Vec::new();
+    for _ in 0..12 {
+        while dispatcher.has_room() {
+            dispatcher.admit(item(ordinals.next().unwrap()));
+            assert_eq!(dispatcher.next_publication(NOW), None);
+        }
+        pending_in_rounds.push(dispatcher.ledger.pending().records);
+        let mut submitted = Vec::new();
+        while let Some(command) = dispatcher.next_command(true, NOW) {
+            if let DlqCommand::Write(ticket, _) = command {
+                submitted.push(ticket);
+            }
+        }
+        assert_eq!(submitted.len(), 10, "the store gets one window at a time");
+        for ticket in submitted {
+            dispatcher.dead_lettered(ticket, true);
+        }
+    }
+    assert_eq!(pending_in_rounds, [10, 20, 30, 40, 50, 60, 70, 80, 90, 100, 100, 100], "the capacity is 100");
 }

@@ -17,7 +17,25 @@ use crate::port::Ticket;
 use crate::position::{Identity, Place};
 use crate::time::Moment;
 
+impl QueuedWrite {
+    fn is_append(&self) -> bool {
+        self.movement.as_ref().is_some_and(|movement| movement.separated.is_none())
+    }
+}
+
 impl DlqTracker {
+    /// Returns whether the next write is an append that can wait, because `limit` writes are unanswered. A repeated
+    /// write never waits, because a step could then delete its row first.
+    pub(crate) fn has_submitted_enough(&self, limit: usize) -> bool {
+        let is_new_append = |write: &QueuedWrite| write.is_append() && write.ticket > self.last_submitted;
+        self.writes.submitted >= limit.max(1) && self.writes.unsubmitted().next().is_some_and(is_new_append)
+    }
+
+    /// Returns whether the write that the store confirms next is an append.
+    pub(crate) fn is_first_write_an_append(&self) -> bool {
+        self.writes.items.front().is_some_and(QueuedWrite::is_append)
+    }
+
     /// Returns an error if the queues have no room for this row.
     pub(super) fn queue_limit_error(&self, ticket: Ticket, row: &WalRow) -> Option<Failure> {
         let before = self.topics.size();
