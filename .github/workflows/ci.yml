@@ -29,4 +29,7 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/prepare
       - run: .ci/run
+        env:
+          # This is the directory that the runner caches.
+          CARGO_TARGET_DIR: target
       - run: cargo xtask docs

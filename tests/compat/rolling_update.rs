@@ -161,13 +161,11 @@ fn update_each_set_up(mode: Mode) {
 }
 
 #[test]
-#[ignore = "slow: builds the last release"]
 fn wal_mode_keeps_publishing_through_an_update_from_the_last_release() {
     update_each_set_up(Mode::Wal);
 }
 
 #[test]
-#[ignore = "slow: builds the last release"]
 fn poll_mode_keeps_publishing_through_an_update_from_the_last_release() {
     update_each_set_up(Mode::Poll);
 }

@@ -16,6 +16,8 @@ pub(crate) fn install(needs: &[Need]) -> Result<()> {
 
 /// Installs only the missing Debian packages.
 pub(crate) fn install_packages(needs: &[Need]) -> Result<()> {
+    // `apt-get update` fails beside another one.
+    let _lock = servers::lock("debian-packages")?;
     let missing = missing_packages(needs);
     if missing.is_empty() {
         return Ok(());

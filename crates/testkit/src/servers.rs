@@ -53,7 +53,7 @@ pub use account::{is_root, temporary_folder};
 #[cfg(feature = "browser")]
 pub use browser::Browser;
 pub use buildah::{Buildah, Container};
-pub use cache::services_folder;
+pub use cache::{lock, services_folder};
 pub use certificates::{Certificates, ClientCertificate};
 #[cfg(feature = "clients")]
 pub use debezium::{Connectors, Task};

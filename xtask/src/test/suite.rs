@@ -82,7 +82,7 @@ impl Suite {
         match self {
             Self::Polling | Self::Upkeep | Self::Connections | Self::Records | Self::Testkit => &[Need::PgBouncer],
             Self::Destinations => &[Need::Java, Need::Python],
-            Self::Code => &[Need::Git],
+            Self::Compat | Self::Code => &[Need::Git],
             _ => &[],
         }
     }
@@ -93,7 +93,7 @@ impl Suite {
             Self::Commands => &[Need::Debezium],
             Self::Setup => &[Need::Java],
             Self::Upkeep => &[Need::PostgresVersions],
-            Self::Compat => &[Need::Git, Need::Java, Need::Python],
+            Self::Compat => &[Need::Java, Need::Python],
             Self::Records => &[Need::Java, Need::Python, Need::Ruby],
             Self::Chaos => &[Need::Java, Need::Python, Need::PgBouncer],
             Self::Versions => &[Need::PostgresVersions, Need::PgBouncer],

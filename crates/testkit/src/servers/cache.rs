@@ -32,7 +32,11 @@ fn path_in(variable: &str) -> Option<PathBuf> {
 }
 
 /// Keeps other threads and processes from installing the program with this name. Closing the file releases the lock.
-pub(super) fn lock(name: &str) -> Result<File> {
+///
+/// # Errors
+///
+/// [`Error::Io`] if the cache is not writable.
+pub fn lock(name: &str) -> Result<File> {
     let directory = services_folder().join("locks");
     create_dir(&directory)?;
     let path = directory.join(name);
