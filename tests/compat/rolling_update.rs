@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use walpost_testkit::consumer::Received;
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
@@ -22,14 +23,32 @@ const WRITERS: usize = 3;
 /// What a test needs to write events while it changes the deployment.
 struct Writers {
     committed: [AtomicUsize; WRITERS],
+    /// Each writer waits once it has committed this many events.
+    limits: [AtomicUsize; WRITERS],
     is_stopping: AtomicBool,
 }
 
 impl Writers {
+    fn new() -> Self {
+        let limits = [const { AtomicUsize::new(usize::MAX) }; WRITERS];
+        Self { committed: Default::default(), limits, is_stopping: AtomicBool::new(false) }
+    }
+
+    /// Lets each writer commit this many further events.
+    fn allow(&self, events: usize) {
+        for (committed, limit) in self.committed.iter().zip(&self.limits) {
+            limit.store(committed.load(Ordering::Relaxed).saturating_add(events), Ordering::Relaxed);
+        }
+    }
+
     fn write(&self, writer: usize, url: &str, columns: &str) {
         let server = PostgresEndpoint::at(url).unwrap();
         while !self.is_stopping.load(Ordering::Relaxed) {
             let number = self.committed[writer].load(Ordering::Relaxed);
+            if number >= self.limits[writer].load(Ordering::Relaxed) {
+                thread::sleep(Duration::from_millis(20));
+                continue;
+            }
             let insert = format!(
                 "INSERT INTO outbox ({columns}) VALUES ('{ROUTE}', '{writer}', 'Changed', '{number}');
                  SELECT pg_sleep(0.02)"
@@ -94,20 +113,31 @@ fn roll_with_a_pause(shop: &mut Ordinary, writers: &Writers, program: &Path) {
     await_progress(shop, writers, "the events after the pause");
 }
 
-/// Replaces the instances, so that one version sends the rows that the other has deferred.
-fn roll_with_a_paused_topic(shop: &mut Ordinary, writers: &Writers, program: &Path) {
+/// Goes back to the release while a topic has a queue. The release probes all rows of a queue in turn, three a second,
+/// and sends only the first of each key. So the queue must have the same few rows however long the update takes.
+fn go_back_with_a_paused_topic(shop: &mut Ordinary, writers: &Writers, release: &Path) {
+    writers.allow(0);
+    shop.call(&["wait"]).unwrap().assert_success();
+    roll_with_a_paused_topic(shop, writers, release, 7);
+}
+
+/// Replaces the instances, so that one version sends the rows that the other has deferred. Each writer commits at most
+/// `events` between the pause and the end of the update.
+fn roll_with_a_paused_topic(shop: &mut Ordinary, writers: &Writers, program: &Path, events: usize) {
     let topic = shop.topic(ROUTE);
     shop.call(&["pause", "--topic", &topic]).unwrap().assert_success();
+    writers.allow(events);
     let count_deferred = "SELECT count(*) >= 20 FROM walpost.dead_letter WHERE ended_at IS NULL";
     eventually("the deferred rows", || shop.value(count_deferred).unwrap() == "t");
     roll_to(shop, program);
+    writers.allow(usize::MAX);
     shop.call(&["resume", "--topic", &topic]).unwrap().assert_success();
     await_progress(shop, writers, "the events of the paused topic");
 }
 
 fn update_under_writers(mut shop: Ordinary, mode: Mode, release: &Path) {
     shop.start_instances().unwrap();
-    let writers = Writers { committed: Default::default(), is_stopping: AtomicBool::new(false) };
+    let writers = Writers::new();
     let url = shop.url(Role::Application);
     let columns = shop.columns;
     thread::scope(|scope| {
@@ -133,8 +163,8 @@ fn update_under_writers(mut shop: Ordinary, mode: Mode, release: &Path) {
         roll_with_a_pause(&mut shop, &writers, release);
         roll_with_a_pause(&mut shop, &writers, Path::new(&*WALPOST));
         if mode == Mode::Wal {
-            roll_with_a_paused_topic(&mut shop, &writers, release);
-            roll_with_a_paused_topic(&mut shop, &writers, Path::new(&*WALPOST));
+            go_back_with_a_paused_topic(&mut shop, &writers, release);
+            roll_with_a_paused_topic(&mut shop, &writers, Path::new(&*WALPOST), usize::MAX);
         }
     });
     shop.call(&["wait"]).unwrap().assert_success();
