@@ -189,7 +189,8 @@ impl<S: Source> Driver<'_, S> {
             if stop.take_if(|stop| stop.is_asked()).is_some() {
                 sink.begin_drain();
             }
-            self.session.set_window(sink.window().within(room()));
+            self.session.set_room(room());
+            self.session.set_window(sink.window());
             while let Some(operation) = self.advance(Some(sink)) {
                 self.run_sink_operation(operation, sink, &mut inputs).await;
             }

@@ -55,6 +55,8 @@ pub(crate) struct Dispatcher<P> {
     /// The configured limits on pending items, and the lower ones that the sink asks for.
     capacity: Window,
     window: Window,
+    /// What the rows that the source keeps in memory leave of the capacity.
+    room: Window,
     pub(crate) read_ahead: ReadAhead,
     /// An item that exceeds the window, and waits for pending records to settle.
     overflow: Option<Item>,
@@ -131,6 +133,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             dlq,
             capacity,
             window: capacity,
+            room: capacity,
             read_ahead: ReadAhead::default(),
             overflow: None,
             standalone_end: None,

@@ -206,6 +206,11 @@ impl Session {
         self.dispatcher.set_window(window);
     }
 
+    /// Reports what the source's uncommitted rows leave of the limits. Call [`set_window`](Self::set_window) after it.
+    pub fn set_room(&mut self, room: Window) {
+        self.dispatcher.set_room(room);
+    }
+
     /// Reports that the broker is unreachable, so that this time counts toward no retry limit.
     pub fn note_outage(&mut self) {
         self.dispatcher.bisection.note_outage();

@@ -23,13 +23,18 @@ impl<P: Copy + Ord> Dispatcher<P> {
     }
 
     fn admission_window(&self) -> Window {
-        self.read_ahead.widen(self.window).within(self.capacity)
+        self.read_ahead.widen(self.window).within(self.room)
+    }
+
+    /// Lowers the capacity to `room`. Unlike the window, it also limits reading ahead.
+    pub(crate) fn set_room(&mut self, room: Window) {
+        self.room = room.within(self.capacity);
     }
 
     /// Limits the pending items to `window`, or to the capacity if that is smaller. Items that are already pending
     /// stay.
     pub(crate) fn set_window(&mut self, window: Window) {
-        self.window = window.within(self.capacity);
+        self.window = window.within(self.room);
         self.admit_overflow();
     }
 

@@ -206,4 +206,7 @@ fn burst_for_a_paused_topic_does_not_fill_the_window_of_the_sink() {
         }
     }
     assert_eq!(pending_in_rounds, [10, 20, 30, 40, 50, 60, 70, 80, 90, 100, 100, 100], "the capacity is 100");
+    assert!(dispatcher.has_room());
+    dispatcher.set_room(Window { bytes: dispatcher.ledger.pending().bytes / 2, ..Window::UNLIMITED });
+    assert!(!dispatcher.has_room(), "uncommitted rows limit reading ahead too");
 }
