@@ -37,7 +37,8 @@ impl Random {
         Duration::from_secs(self.between(1, limit))
     }
 
-    /// Returns a window that a sink might ask for. It may be above or below the session's limits.
+    /// Returns a window that a sink might ask for, or that uncommitted rows leave. It may be above or below the
+    /// session's limits.
     pub(crate) fn window(&mut self) -> Window {
         Window { records: self.pick(&[1, 3, 8, usize::MAX]), bytes: self.pick(&[700, 3_000, usize::MAX]) }
     }

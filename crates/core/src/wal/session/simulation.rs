@@ -125,6 +125,7 @@ impl World {
             _ => self.pass_time(Duration::MAX),
         }
         if self.random.one_in(25) {
+            self.session.set_room(self.random.window());
             self.session.set_window(self.random.window());
         }
         self.step_dlq();
