@@ -45,6 +45,8 @@ pub(super) struct KeyEntries {
     /// The same for all of its dead letters. Only the rows of a topic's queue go by it, because their tickets do not
     /// show their age.
     pub(super) earliest: Option<Place>,
+    /// Whether a row from before `first` is being sent again, so that none after it may be skipped.
+    pub(super) repeats_earlier_rows: bool,
     /// Whether an inventory discovered the key in the middle of the session.
     pub(super) is_late: bool,
     /// Whether one of its dead letters has failed, as opposed to being deferred or parked.
@@ -65,6 +67,7 @@ impl KeyEntries {
             since: ticket,
             first: None,
             earliest: None,
+            repeats_earlier_rows: false,
             is_late: false,
             has_failed: false,
             active_replays: 0,

@@ -61,14 +61,34 @@ impl DlqTracker {
     /// Returns whether an earlier session has settled a row, because it has stored a later row with the same key.
     ///
     /// A duplicate of that row could be sent or queued after the later one, and would then be its key's last record.
-    pub(crate) fn is_settled(&self, identity: Identity, row: &WalRow) -> bool {
+    ///
+    /// Only a dead letter of the row's own route proves that, because the earlier file may have given two routes
+    /// different topics. So a row of another route is sent again, and the later rows of its key must then be too.
+    pub(crate) fn is_settled(&mut self, identity: Identity, row: &WalRow) -> bool {
         let table = &row.head.table;
         if !self.deferral.in_wal_order.contains(table) || !self.is_parking() || self.is_transactional {
             return false;
         }
         let place = Place::of(identity, row.commit_time);
-        let entries = self.fields.key_texts(row).and_then(|texts| self.open.keys.get(table)?.get(&texts));
-        !place.is_filled && entries.and_then(|entries| entries.first).is_some_and(|first| place.is_before(&first))
+        if place.is_filled {
+            return false;
+        }
+        let Some(texts) = self.fields.key_texts(row) else { return false };
+        let Some(keys) = self.open.keys.get_mut(table) else { return false };
+        let is_before = |entries: &KeyEntries| entries.first.is_some_and(|first| place.is_before(&first));
+        if keys.get(&texts).is_some_and(|entries| is_before(entries) && !entries.repeats_earlier_rows) {
+            return true;
+        }
+        let (key, route) = texts;
+        for ((other_key, other_route), entries) in keys.range_mut((key.clone(), None)..) {
+            if *other_key != key {
+                break;
+            }
+            if is_before(entries) && self.fields.keeps_order(row, route.as_deref(), other_route.as_deref()) {
+                entries.repeats_earlier_rows = true;
+            }
+        }
+        false
     }
 
     /// Returns the key for a row's dead letter.

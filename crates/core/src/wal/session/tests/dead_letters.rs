@@ -27,6 +27,34 @@ impl Driver {
     }
 }
 
+/// Reads rows again that precede a dead letter of the route `order`, and returns how many are published.
+fn repeated_rows(routes: &[&str]) -> usize {
+    // This outbox gives the routes `order` and `purchase` one topic.
+    const MERGING: usize = 1;
+    let table = outboxes()[MERGING].table.clone();
+    let mut start = start_with_dead_letter();
+    start.inventory.parked[0].key.table = table.clone();
+    start.inventory.parked[0].first.commit_lsn = Lsn::new(0x3000);
+    start.deferral.in_wal_order.insert(table);
+    let mut driver = Driver::at(start, Settings::default());
+    driver.receive(&relation(MERGING, 0));
+    driver.session.described(TABLES[MERGING].0, &description(MERGING, 0));
+    driver.begin(0x2000);
+    let payload = Bytes::from_static(b"x");
+    for route in routes {
+        let new = row(0, "00000000-0000-4000-8000-000000000001", route, "1", &payload);
+        driver.receive(&Message::Insert(Insert { relation: TABLES[MERGING].0, new }));
+    }
+    driver.commit(0x2000, 0x2030).poll_all().iter().filter(|polled| matches!(polled, Polled::Publish(_))).count()
+}
+
+#[test]
+fn no_settled_row_is_skipped_after_a_duplicate_of_its_key_and_topic() {
+    assert_eq!(repeated_rows(&["order", "order"]), 0);
+    assert_eq!(repeated_rows(&["customer", "order"]), 1);
+    assert_eq!(repeated_rows(&["order", "purchase", "order"]), 2);
+}
+
 #[test]
 fn parks_rows_of_parked_key_and_publishes_other_keys() {
     let mut driver = Driver::at(start_with_dead_letter(), Settings::default());
