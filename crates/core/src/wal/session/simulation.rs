@@ -64,7 +64,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const BUSY_COMMITS: u64 = 4;
 /// The maximum number of marked dead letters that one poll returns after the faults have stopped.
 const MARKED_LIMIT: usize = 100;
-/// The number of trace lines to show for a failed run.
+/// The number of trace lines to show for a failed run. The replay of one seed shows all.
 const TRACE_LINES: usize = 60;
 
 impl World {
@@ -445,7 +445,8 @@ fn invariants_hold_for_every_seed() {
                 shipped.queues.add(of_shipped.queues);
             }
             Err(Violation { message, trace }) => {
-                let shown = trace[trace.len().saturating_sub(TRACE_LINES)..].join("\n");
+                let hidden = if runs == 1 { 0 } else { trace.len().saturating_sub(TRACE_LINES) };
+                let shown = trace[hidden..].join("\n");
                 panic!("{shown}\n\nseed {seed}: {message}\nreplay it with WALPOST_SEED={seed}");
             }
         }

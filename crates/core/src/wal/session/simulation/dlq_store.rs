@@ -308,6 +308,10 @@ impl DlqStore {
         if let Some(entry) = self.entries.iter_mut().find(is_same) {
             // The session that wrote it again keeps its key parked until a new inventory shows it as closed.
             entry.seen_closed_at = None;
+            // The row may have joined another route's queue then. Now that this is empty, the row parks its own.
+            if !entry.is_open {
+                entry.dead_letter.parking_key = dead_letter.parking_key;
+            }
             return false;
         }
         let event = event_of(&dead_letter);

@@ -25,6 +25,8 @@ pub(super) struct SessionModel {
     pub(super) in_flight: BTreeSet<Ticket>,
     /// The records that failed or were refused, and must be published again.
     to_retry: BTreeSet<Ticket>,
+    /// The row that a full DLQ last held after its failure. The session retries it alone.
+    held_row: Option<Ticket>,
     /// The records that are replays of dead letters.
     replays: BTreeSet<Ticket>,
     /// The lowest ticket that may be published for the first time.
@@ -54,6 +56,7 @@ impl SessionModel {
             positions: positions(session),
             in_flight: BTreeSet::new(),
             to_retry: BTreeSet::new(),
+            held_row: None,
             replays: BTreeSet::new(),
             next_new: start.first_ticket,
             newest_event: None,
@@ -180,6 +183,13 @@ impl SessionModel {
         true
     }
 
+    /// Notes a failure that the session has received.
+    pub(super) fn failure_reported(&mut self, ticket: Ticket, session: &Session) {
+        if session.dispatcher.blocker().is_some() {
+            self.held_row = Some(ticket);
+        }
+    }
+
     /// Notes that the session was not polled for `span`.
     pub(super) fn jumped(&mut self, span: Duration, settings: &Settings) {
         self.has_jumped = true;
@@ -230,7 +240,8 @@ impl SessionModel {
     fn check_nothing_waits_needlessly(&self, session: &Session) {
         let is_held = session.stall_reason().is_some() || !session.dispatcher.has_more() || !session.is_reading();
         let is_throttled = session.dispatcher.throttle.is_on();
-        if is_held || is_throttled || self.is_full || self.bisection.awaits_reset() {
+        let retries_held_row = self.held_row.is_some_and(|ticket| self.in_flight.contains(&ticket));
+        if is_held || retries_held_row || is_throttled || self.is_full || self.bisection.awaits_reset() {
             return;
         }
         let ledger = &session.dispatcher.ledger;

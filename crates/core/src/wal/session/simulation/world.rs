@@ -413,7 +413,12 @@ impl World {
     pub(super) fn report(&mut self, delivery: Delivery) {
         note!(self, "report {delivery:?}");
         let is_awaited = self.model.reporting(&delivery, &self.session, self.broker.isolates_keys);
+        let ticket = delivery.ticket;
+        let has_failed = is_awaited && delivery.outcome.is_err();
         self.settle(delivery, is_awaited);
+        if has_failed {
+            self.model.failure_reported(ticket, &self.session);
+        }
     }
 
     /// Repeats a delivery report, if it is from an earlier session or its record is no longer in flight.
