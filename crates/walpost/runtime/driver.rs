@@ -212,7 +212,14 @@ impl<S: Source> Driver<'_, S> {
             self.record_unreadable_requests();
             self.recorder.turn(self.session, self.clock.now());
             tokio::select! {
-                report = self.next_report(&mut inputs) => self.handle(report),
+                report = self.next_report(&mut inputs) => {
+                    if let Report::Dlq(Ok(dlq_writer::Response::DeadLetter(_))) = &report
+                        && let Some(writer) = &mut self.dlq_writer
+                    {
+                        writer.start_next_write(self.session.wants_marked()).await;
+                    }
+                    self.handle(report);
+                }
                 () = signals::until_stop(stop.as_ref(), sink.next_deliveries(&mut deliveries)) => {
                     self.apply_reports(&mut deliveries);
                     self.stop_on_fatal_error(sink.fatal_error());

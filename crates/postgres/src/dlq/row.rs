@@ -78,14 +78,18 @@ impl<'a> Batch<'a> {
     /// An entry is larger than PostgreSQL can store.
     pub(super) fn split(entries: &'a [DeadLetter], charset: Charset) -> Result<Vec<Self>, Error> {
         let mut batches = vec![Self::default()];
-        for entry in entries {
-            let encoded = EncodedEntry::new(entry, charset)?;
-            match batches.last_mut() {
-                Some(batch) if batch.has_room_for(&encoded) => batch.push(encoded),
-                _ => {
-                    let mut batch = Self::default();
-                    batch.push(encoded);
-                    batches.push(batch);
+        // Formatting a reason takes longer than all other columns, and the rows of a burst share theirs.
+        for same_cause in entries.chunk_by(|first, second| first.cause == second.cause) {
+            let reason = same_cause[0].cause.stored_reason().map(|reason| text::write(reason.as_bytes(), charset));
+            for entry in same_cause {
+                let encoded = EncodedEntry::new(entry, reason.clone(), charset)?;
+                match batches.last_mut() {
+                    Some(batch) if batch.has_room_for(&encoded) => batch.push(encoded),
+                    _ => {
+                        let mut batch = Self::default();
+                        batch.push(encoded);
+                        batches.push(batch);
+                    }
                 }
             }
         }
@@ -190,7 +194,7 @@ struct EncodedRecord<'a> {
 }
 
 impl<'a> EncodedEntry<'a> {
-    fn new(entry: &'a DeadLetter, charset: Charset) -> Result<Self, Error> {
+    fn new(entry: &'a DeadLetter, reason: Option<String>, charset: Charset) -> Result<Self, Error> {
         let text = |bytes: &[u8]| text::write(bytes, charset);
         let parking = entry.parking_key.as_ref();
         let ordinal = entry.identity.ordinal;
@@ -203,7 +207,7 @@ impl<'a> EncodedEntry<'a> {
             key: parking.map(|parking| text(&parking.key)),
             queue: parking.map(queue),
             cause: entry.cause.kind().word(),
-            reason: entry.cause.stored_reason().map(|reason| text(reason.as_bytes())),
+            reason,
             record: entry.record.as_ref().map(|record| encode_record(record, entry, charset)).unwrap_or_default(),
         };
         encoded.bytes = encoded.length();
@@ -441,6 +445,8 @@ pub(super) fn field<'a, T: FromSql<'a>>(row: &'a SqlRow, column: &str) -> Result
 
 #[cfg(test)]
 mod tests {
+    use walpost_core::dlq::deferral::Deferred;
+
     use super::*;
 
     fn entry(ordinal: u64, insert: Bytes) -> DeadLetter {
@@ -471,6 +477,18 @@ mod tests {
         assert_eq!(split(&small(&[0, 1, 0, 0, 2])), [2, 1, 2]);
         assert_eq!(split(&[entry(0, half.clone()), entry(1, half.clone()), entry(2, half.clone())]), [2, 1]);
         assert_eq!(split(&[entry(0, larger.clone()), entry(1, half), entry(2, larger)]), [1, 1, 1]);
+    }
+
+    #[test]
+    fn each_entry_keeps_its_own_reason() {
+        let topics = ["orders", "orders", "billing", "orders"];
+        let causes = topics.map(|topic| Cause::Queued(Deferred::behind(topic, false).into()));
+        let mut entries = Vec::new();
+        for (ordinal, cause) in (0..).zip(&causes) {
+            entries.push(DeadLetter { cause: cause.clone(), ..entry(ordinal, Bytes::new()) });
+        }
+        let batches = Batch::split(&entries, Charset::Unicode).unwrap();
+        assert_eq!(batches[0].reasons, causes.map(|cause| cause.stored_reason()));
     }
 
     #[test]

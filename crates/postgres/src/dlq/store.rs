@@ -322,7 +322,10 @@ impl DeadLetters for DlqTable {
         let mut new = BTreeSet::new();
         let mut is_sequence_behind = false;
         for row in self.execute(&statements).await? {
-            self.probes.add(DeadLetterId(field(&row, "id")?), &cause_for_probes(&row)?);
+            // An appended row comes without its reason, because its topic's queue has the probes.
+            if field::<Option<&str>>(&row, "reason")?.is_some() {
+                self.probes.add(DeadLetterId(field(&row, "id")?), &cause_for_probes(&row)?);
+            }
             if field(&row, "is_new")? {
                 new.insert(row::identity(&row)?);
                 is_sequence_behind |= field::<bool>(&row, "is_before_others")?;

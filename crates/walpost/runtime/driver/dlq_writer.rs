@@ -208,6 +208,21 @@ impl DlqWriter {
         }
     }
 
+    /// Sends the next batch of a burst at once, so that the server stores it while the caller handles the last one and
+    /// reads on. A due poll still goes first.
+    pub(super) async fn start_next_write(&mut self, wants_marked: bool) {
+        let is_write_next = matches!(self.requests.front(), Some(Request::DeadLetter(..)));
+        if is_write_next && !self.is_poll_due(wants_marked) {
+            self.dispatch(false);
+            // The task and its connection share this thread.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn is_poll_due(&self, wants_marked: bool) -> bool {
+        wants_marked && Instant::now() >= self.poll_at
+    }
+
     /// Passes the next call to the task if it is idle.
     ///
     /// A due poll goes first. A busy parked key always has another row to write, and it takes a poll to learn that the
@@ -216,8 +231,7 @@ impl DlqWriter {
         if self.is_busy || self.has_exited {
             return;
         }
-        let is_poll_due = wants_marked && Instant::now() >= self.poll_at;
-        let call = if is_poll_due { Some(Call::Poll(self.is_overtaking)) } else { self.next_call() };
+        let call = if self.is_poll_due(wants_marked) { Some(Call::Poll(self.is_overtaking)) } else { self.next_call() };
         if let Some(call) = call {
             self.is_busy = true;
             self.polling_since = if matches!(call, Call::Poll(_)) { Some(Instant::now()) } else { None };
