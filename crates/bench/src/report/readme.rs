@@ -98,3 +98,12 @@ fn table_has_the_published_figures() {
         assert_readme_says(&format!("{label} {}", cells(contest, [Kafka, DebeziumTuned], metric, unit)));
     }
 }
+
+#[test]
+fn table_has_the_published_figures_for_a_missing_topic() {
+    let contest = published().deferral.unwrap().contest;
+    let [ours, theirs] = [Contestant::Deferring, DebeziumTuned]
+        .map(|contestant| contest.spread(contestant, Metric::DeliveredPercent).unwrap());
+    assert!(ours.lowest > theirs.highest, "the README must not mark walpost's result as the better one");
+    assert_readme_says(&format!("while one is missing | 1 | **{:.0}%** | {:.0}% |", ours.median, theirs.median));
+}
