@@ -1,5 +1,7 @@
 //! A burst of dead letters arrives before autovacuum has analyzed the table.
 
+use walpost_postgres::dlq::admin::DlqAdmin;
+
 use super::*;
 use crate::support::pages::{pages_of, sql_in_own_session};
 
@@ -83,4 +85,38 @@ fn parking_reads_few_pages_if_the_statistics_show_pages_without_rows() {
         fixture.database.psql(end_sessions).unwrap();
     });
     assert!(pages < 100 * PARKED, "{pages}");
+}
+
+#[test]
+fn oldest_open_entry_is_found_without_reading_a_topic_queue() {
+    let mut fixture = TableFixture::new("stale_oldest");
+    fixture.database.psql(include_str!("../../migrations/0028_deferred_topic.sql")).unwrap();
+    fixture.database.psql("ALTER TABLE walpost.dead_letter SET (autovacuum_enabled = false)").unwrap();
+    fixture.add(&[dead_letter(0, "a", row_error("first"))]);
+    let queue = "INSERT INTO walpost.dead_letter (relay, system_identifier, timeline, commit_lsn, ordinal, commit_time,
+            outbox_schema, outbox_table, topic, attempts, cause, reason, relation_message, insert_message)
+         SELECT relay, system_identifier, timeline, commit_lsn, n, commit_time,
+            outbox_schema, outbox_table, (n % 2)::text, 0, 'route', reason, relation_message, insert_message
+         FROM walpost.dead_letter, generate_series(2, 30000) AS n ORDER BY n";
+    sql_in_own_session(&fixture.database, queue);
+    let end_sessions = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+                        WHERE datname = current_database() AND application_name ~ '^walpost'";
+    fixture.database.psql(end_sessions).unwrap();
+    let endpoint = Endpoint::new(fixture.database.endpoint().host(), fixture.database.endpoint().port());
+    let connection = ConnectionSettings::new(endpoint, "postgres", fixture.database.name());
+    let oldest = || {
+        let read = async { DlqAdmin::connect(&connection, fixture.database.name()).await?.oldest_open().await };
+        let entry = fixture.runtime.block_on(read).unwrap();
+        fixture.database.psql(end_sessions).unwrap();
+        entry.map(|entry| entry.id)
+    };
+    for (change, expected) in [
+        ("SELECT", 1),
+        ("UPDATE walpost.dead_letter SET state = 'sent', ended_at = now() WHERE id = 1", 2),
+        ("DELETE FROM walpost.dead_letter WHERE id = 2; ANALYZE walpost.dead_letter", 3),
+    ] {
+        sql_in_own_session(&fixture.database, change);
+        let pages = pages_of(&fixture.database, || assert_eq!(oldest(), Some(expected)));
+        assert!(pages < 100, "{pages} pages after: {change}");
+    }
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use walpost_core::codes;
-use walpost_core::dlq::admin::{Filter, State};
 use walpost_core::problem::Problem;
+use walpost_postgres::dlq::admin::DlqAdmin;
 
 use super::background;
-use crate::backends::dlq_admin::AnyDlqAdmin;
+use crate::backends::dlq;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::exit::CommandError;
@@ -43,10 +43,6 @@ pub(super) fn has_open(status: &SharedStatus) -> bool {
     status.lock().dlq.as_ref().is_some_and(|dlq| dlq.open > 0)
 }
 
-pub(super) fn oldest_open() -> Filter {
-    Filter { states: State::OPEN.to_vec(), limit: Some(1), ..Filter::default() }
-}
-
 async fn run(settings: &Settings, status: &SharedStatus) {
     let message = "cannot read the age of the oldest row, so its metric is out of date";
     let mut upkeep = Upkeep::new(settings, status, "walpost.dead_letter", message);
@@ -69,7 +65,7 @@ async fn run(settings: &Settings, status: &SharedStatus) {
             continue;
         }
         let read = match timeout(TIMEOUT, oldest(settings, admin)).await {
-            Ok(read) => read.map_err(|error| CommandError::from(error).problem()),
+            Ok(read) => read.map_err(|error| CommandError::from(SetupError::from(error)).problem()),
             Err(elapsed) => Err(Problem::new(codes::DLQ_UNREADABLE, "cannot read the dead letters").cause(elapsed)),
         };
         upkeep.record(read.as_ref().map(drop).map_err(Problem::clone));
@@ -83,14 +79,11 @@ async fn run(settings: &Settings, status: &SharedStatus) {
     }
 }
 
-async fn oldest(
-    settings: &Settings,
-    admin: Option<AnyDlqAdmin>,
-) -> Result<(AnyDlqAdmin, Option<Duration>), SetupError> {
+async fn oldest(settings: &Settings, admin: Option<DlqAdmin>) -> Result<(DlqAdmin, Option<Duration>), dlq::Error> {
     let admin = match admin {
         Some(admin) => admin,
-        None => AnyDlqAdmin::open(settings).await?,
+        None => DlqAdmin::connect(settings.connection(), settings.name()).await?,
     };
-    let age = admin.list(&oldest_open(), -1).await?.first().and_then(|entry| entry.age);
+    let age = admin.oldest_open().await?.and_then(|entry| entry.age);
     Ok((admin, age))
 }

@@ -21,6 +21,7 @@ use walpost_core::protocol::lsn::Lsn;
 
 use super::row::{COLUMNS, field, outbox};
 use super::statements::{IS_DEFERRED, IS_ORDINARY};
+use super::store::topics;
 use super::text::{self, Charset};
 use super::{Error, row};
 use crate::admin::inspect;
@@ -143,6 +144,20 @@ impl DlqAdmin {
             false => sql(LIST).replace("{by_key}", ""),
         };
         self.session.query(&query, &all).await?.iter().map(listed).collect()
+    }
+
+    /// Returns the open entry with the lowest ID. Of each topic's queue, it reads only the first row.
+    pub async fn oldest_open(&self) -> Result<Option<Listed>, Error> {
+        // A listing with a limit of one would read and sort all entries if the statistics are stale.
+        let query = format!(
+            "WITH RECURSIVE {}, ordinary AS MATERIALIZED (
+                 SELECT id FROM walpost.dead_letter WHERE relay = $1 AND {IS_ORDINARY}
+             )
+             SELECT {LISTED} FROM walpost.dead_letter AS entry
+             WHERE entry.id = least((SELECT min(id) FROM heads), (SELECT min(id) FROM ordinary))",
+            topics::heads()
+        );
+        self.session.query(&query, &[&self.relay]).await?.first().map(listed).transpose()
     }
 
     /// Counts the entries that match the filter, ignoring its limit.

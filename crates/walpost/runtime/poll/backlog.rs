@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::codes;
+use walpost_core::dlq::admin::{Filter, State};
 use walpost_core::poll::work_time::WorkTime;
 use walpost_core::problem::Problem;
 use walpost_core::problem::finding::Finding;
@@ -42,7 +43,8 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
             };
             let rows = table.count_new_and_retrying(&open).await?;
             let oldest = if dlq_age::has_open(&status) {
-                table.blocking(&open, &dlq_age::oldest_open()).await?
+                let first_open = Filter { states: State::OPEN.to_vec(), limit: Some(1), ..Filter::default() };
+                table.blocking(&open, &first_open).await?
             } else {
                 Vec::new()
             };

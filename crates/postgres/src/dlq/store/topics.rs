@@ -45,7 +45,7 @@ fn in_queue(topic: &str) -> String {
 const WAITS_SINCE: &str = "CASE WHEN timeline = 0 THEN first_at ELSE least(commit_time, first_at) END";
 
 /// Returns the common table expression `heads`, which has the first row of each queue.
-fn heads() -> String {
+pub(in crate::dlq) fn heads() -> String {
     format!(
         "heads AS (
              (SELECT topic AS name, id, {WAITS_SINCE} AS since, reason FROM walpost.dead_letter
