@@ -78,7 +78,7 @@ impl<'a> Batch<'a> {
     /// An entry is larger than PostgreSQL can store.
     pub(super) fn split(entries: &'a [DeadLetter], charset: Charset) -> Result<Vec<Self>, Error> {
         let mut batches = vec![Self::default()];
-        // Formatting a reason takes longer than all other columns, and the rows of a burst share theirs.
+        // The rows of a burst share their reason, so it is formatted once for all of them.
         for same_cause in entries.chunk_by(|first, second| first.cause == second.cause) {
             let reason = same_cause[0].cause.stored_reason().map(|reason| text::write(reason.as_bytes(), charset));
             for entry in same_cause {
