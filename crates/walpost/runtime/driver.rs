@@ -21,6 +21,7 @@ use std::pin::Pin;
 pub(crate) use checkpointer::Checkpointer;
 pub(crate) use describer::{Describer, describer_for};
 pub(crate) use dlq_writer::DlqWriter;
+use perform::Awaited;
 use report::Report;
 pub(crate) use throttled_log::LossLog;
 use throttled_log::{ConclusionLog, DeadLetterLog};
@@ -191,8 +192,11 @@ impl<S: Source> Driver<'_, S> {
             }
             self.session.set_room(room());
             self.session.set_window(sink.window());
-            while let Some(operation) = self.advance(Some(sink)) {
-                self.run_sink_operation(operation, sink, &mut inputs).await;
+            while let Some(awaited) = self.advance(Some(sink)) {
+                match awaited {
+                    Awaited::Sink(operation) => self.run_sink_operation(operation, sink, &mut inputs).await,
+                    Awaited::StartOfStep => self.start_next_dlq_write().await,
+                }
             }
             self.report_throttled();
             if let Some(end) = self.end.take() {
@@ -213,10 +217,8 @@ impl<S: Source> Driver<'_, S> {
             self.recorder.turn(self.session, self.clock.now());
             tokio::select! {
                 report = self.next_report(&mut inputs) => {
-                    if let Report::Dlq(Ok(dlq_writer::Response::DeadLetter(_))) = &report
-                        && let Some(writer) = &mut self.dlq_writer
-                    {
-                        writer.start_next_write(self.session.wants_marked()).await;
+                    if let Report::Dlq(Ok(dlq_writer::Response::DeadLetter(_))) = &report {
+                        self.start_next_dlq_write().await;
                     }
                     self.handle(report);
                 }
@@ -225,6 +227,12 @@ impl<S: Source> Driver<'_, S> {
                     self.stop_on_fatal_error(sink.fatal_error());
                 }
             }
+        }
+    }
+
+    async fn start_next_dlq_write(&mut self) {
+        if let Some(writer) = &mut self.dlq_writer {
+            writer.start_next_write(self.session.wants_marked()).await;
         }
     }
 

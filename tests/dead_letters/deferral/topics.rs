@@ -150,7 +150,10 @@ fn fill_defers_its_rows_behind_those_of_the_stream() {
 #[ignore = "slow: defers 60,000 keys"]
 fn stream_is_held_at_the_limit_on_keys_and_clearing_them_reads_each_entry_a_few_times() {
     let _cpus = lock_cpus();
-    let mut team = Team::start();
+    let mut team = Team::prepare();
+    // This setting makes the relay defer by key. A topic's queue has no such limit.
+    team.0.configure(|config| config.outbox_key("order_across_topics", "true")).unwrap();
+    team.0.start_instances().unwrap();
     for last in (10_000..=60_000).step_by(10_000) {
         team.write("outbox", "late", last - 9_999..=last, 100_000);
         team.await_open(last);

@@ -125,6 +125,8 @@ pub struct Session {
     replay_wait: Option<Wait>,
     /// How to read the rows of topic queues, by their `Relation` message.
     layouts: pages::Layouts,
+    /// Whether the rows of a page have entered the ledger since the last poll.
+    has_new_page: bool,
 }
 
 /// The lifecycle of a session.
@@ -190,6 +192,7 @@ impl Session {
             is_reply_pending: false,
             replay_wait: None,
             layouts: pages::Layouts::new(),
+            has_new_page: false,
             settings,
         }
     }
@@ -478,6 +481,12 @@ impl Session {
             // In exactly-once mode, a failure ends the session, and the sink is reset before the next one.
             if self.sink_transaction.is_none() && self.dispatcher.take_reset(now) {
                 return Some(Action::ResetSink);
+            }
+            // The store then works on the next page while this one is published.
+            if std::mem::take(&mut self.has_new_page)
+                && let Some(command) = self.next_dlq_command(now)
+            {
+                return self.dlq_action(command, now);
             }
             if let Some(ticket) = self.next_publication(now) {
                 return self.dispatcher.record(ticket).map(|record| Action::Publish(ticket, record));

@@ -9,12 +9,14 @@ mod probing;
 mod rerouting;
 mod restart;
 pub(super) mod topics;
+mod transaction;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tokio_postgres::Row;
 use tokio_postgres::types::{PgLsn, ToSql};
+use transaction::{Sending, transact, transact_at_once};
 use walpost_core::codes;
 use walpost_core::dlq::TableNames;
 use walpost_core::dlq::admin::{CauseKind, FOLLOWS};
@@ -163,20 +165,27 @@ impl DlqTable {
     /// Runs statements atomically and returns their rows. Retries once if an idle connection turns out to be closed, so
     /// the statements must be idempotent.
     async fn execute(&mut self, statements: &[Statement<'_>]) -> Result<Vec<Row>, Error> {
+        self.execute_sending(Sending::InTurn, statements).await
+    }
+
+    async fn execute_sending(&mut self, sending: Sending, statements: &[Statement<'_>]) -> Result<Vec<Row>, Error> {
         let was_open = self.session.is_some();
-        match self.attempt(statements).await {
-            Err(Error::Postgres { source }) if was_open && source.is_end_of_session() => self.attempt(statements).await,
+        match self.attempt(sending, statements).await {
+            Err(Error::Postgres { source }) if was_open && source.is_end_of_session() => {
+                self.attempt(sending, statements).await
+            }
             result => result,
         }
     }
 
-    /// Takes the session out of `self` while it runs. If the call fails or is canceled, the session is closed and the
-    /// server rolls back.
-    async fn attempt(&mut self, statements: &[Statement<'_>]) -> Result<Vec<Row>, Error> {
+    /// Takes the session out of `self` while it runs. If the call fails or is canceled, the session is closed, and the
+    /// server rolls back unless the `COMMIT` was sent.
+    async fn attempt(&mut self, sending: Sending, statements: &[Statement<'_>]) -> Result<Vec<Row>, Error> {
         let session = self.take_session().await?;
-        let rows = match statements {
-            [(statement, parameters)] => session.query(statement, parameters).await?,
-            _ => transact(&session, statements).await?,
+        let rows = match (statements, sending) {
+            ([(statement, parameters)], _) => session.query(statement, parameters).await?,
+            (_, Sending::InTurn) => transact(&session, statements).await?,
+            (_, Sending::AtOnce) => transact_at_once(&session, statements).await?,
         };
         self.session = Some(session);
         Ok(rows)
@@ -245,16 +254,6 @@ impl DlqTable {
             }
         }
     }
-}
-
-async fn transact(session: &Session, statements: &[Statement<'_>]) -> Result<Vec<Row>, SqlError> {
-    let mut rows = Vec::new();
-    session.begin().await?;
-    for (statement, parameters) in statements {
-        rows.extend(session.query_bare(statement, parameters).await?);
-    }
-    session.commit().await?;
-    Ok(rows)
 }
 
 impl DeadLetters for DlqTable {

@@ -208,10 +208,10 @@ impl DlqWriter {
         }
     }
 
-    /// Sends the next batch of a burst at once, so that the server stores it while the caller handles the last one and
-    /// reads on. A due poll still goes first.
+    /// Sends the next batch of a burst or the next step of a queue at once, so that the server works on it while the
+    /// caller handles the last one. A due poll still goes first.
     pub(super) async fn start_next_write(&mut self, wants_marked: bool) {
-        let is_write_next = matches!(self.requests.front(), Some(Request::DeadLetter(..)));
+        let is_write_next = matches!(self.requests.front(), Some(Request::DeadLetter(..) | Request::Step(_)));
         if is_write_next && !self.is_poll_due(wants_marked) {
             self.dispatch(false);
             // The task and its connection share this thread.

@@ -23,9 +23,16 @@ use super::dlq_writer::Request;
 use super::sink_operation::SinkOperation;
 use crate::telemetry::{event_log, events, traces};
 
+/// What the driver must await before it performs further actions.
+pub(super) enum Awaited {
+    Sink(SinkOperation),
+    /// The DLQ writer must get a turn, so that it sends a step to the server before a page's rows are published.
+    StartOfStep,
+}
+
 impl<S: Source> Driver<'_, S> {
-    /// Feeds frames to the session and performs its actions. Stops at a sink operation that must be awaited.
-    pub(super) fn advance<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>) -> Option<SinkOperation> {
+    /// Feeds frames to the session and performs its actions. Stops at an action that must be awaited.
+    pub(super) fn advance<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>) -> Option<Awaited> {
         loop {
             let now = self.clock.now();
             while self.session.wants_frames()
@@ -33,8 +40,8 @@ impl<S: Source> Driver<'_, S> {
             {
                 self.session.receive(&frame, now);
             }
-            if let Some(operation) = self.perform_all(sink.as_deref_mut(), now) {
-                return Some(operation);
+            if let Some(awaited) = self.perform_all(sink.as_deref_mut(), now) {
+                return Some(awaited);
             }
             if self.end.is_some() || self.frames.is_empty() || !self.session.wants_frames() {
                 return None;
@@ -42,8 +49,8 @@ impl<S: Source> Driver<'_, S> {
         }
     }
 
-    /// Performs actions until none is left or a sink operation is due. Without a sink, nothing is published.
-    fn perform_all<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>, now: Moment) -> Option<SinkOperation> {
+    /// Performs actions until none is left or one must be awaited. Without a sink, nothing is published.
+    fn perform_all<K: TransactionalSink>(&mut self, mut sink: Option<&mut K>, now: Moment) -> Option<Awaited> {
         while let Some(action) = self.session.poll(now) {
             match action {
                 Action::Publish(ticket, record) => {
@@ -75,16 +82,21 @@ impl<S: Source> Driver<'_, S> {
                     self.expect_dead_letter(ticket, &entry);
                     self.request(Request::Separate(ticket, id, entry));
                 }
-                Action::Step(step) => self.request(Request::Step(step)),
+                Action::Step(step) => {
+                    self.request(Request::Step(step));
+                    if sink.is_some() {
+                        return Some(Awaited::StartOfStep);
+                    }
+                }
                 Action::Conclude(id, conclusion) => self.conclude(sink.as_deref_mut(), id, conclusion, now),
                 Action::TakeInventory => {
                     let keys = self.session.take_emptied_keys();
                     self.request(Request::TakeInventory(keys));
                 }
-                Action::ResetSink => return Some(SinkOperation::Reset),
+                Action::ResetSink => return Some(Awaited::Sink(SinkOperation::Reset)),
                 Action::Commit(progress) => {
                     self.recorder.checkpoint_ordered();
-                    return Some(SinkOperation::Commit(progress));
+                    return Some(Awaited::Sink(SinkOperation::Commit(progress)));
                 }
                 Action::Checkpoint(progress) => self.request_checkpoint(progress),
                 Action::Confirm(status) => self.confirm(status),

@@ -74,6 +74,7 @@ impl Session {
         let topics = &mut self.dispatcher.dlq.topics;
         if let Some(queue) = topics.get_mut(&page.topic) {
             queue.end_page(is_complete);
+            self.has_new_page = queue.is_sending();
         }
         topics.end_if_empty(&page.topic);
     }

@@ -21,6 +21,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::outbox::Outboxes;
 use walpost_core::table::TableName;
 
+use super::transaction::Sending;
 use super::{DlqTable, Statement, cause_for_probes, count, marked};
 use crate::client::server_time::ServerTime;
 use crate::client::sql;
@@ -122,9 +123,11 @@ fn subtract(leaving: &str) -> String {
     )
 }
 
-/// The entry with an ID in `$2` is still in its queue. Only the primary key serves this condition.
-const IS_NAMED: &str = "entry.id = ANY ($2::bigint[]) AND (entry.relay = $1 AND entry.attempts = 0) IS TRUE
-                        AND entry.state NOT IN ('sent', 'dropped')";
+/// The entry's ID is in `$2`. The subquery keeps the planner from estimating each of a page's IDs.
+const IS_NAMED: &str = "entry.id = ANY ((SELECT $2::bigint[])::bigint[])";
+
+/// The entry is still in its queue. No index serves this condition, so the planner must use the primary key.
+const IS_QUEUED: &str = "(entry.relay = $1 AND entry.attempts = 0) IS TRUE AND entry.state NOT IN ('sent', 'dropped')";
 
 /// The preceding [`delete`] has spared an entry. Without this test, each statement would look up all its IDs again.
 const HAS_SPARED: &str = "(SELECT current_setting('walpost.has_spared')::bool)";
@@ -133,7 +136,7 @@ const HAS_SPARED: &str = "(SELECT current_setting('walpost.has_spared')::bool)";
 pub(super) fn uncount(condition: &str) -> String {
     subtract(&format!(
         "SELECT topic, octet_length(insert_message) AS bytes FROM walpost.dead_letter AS entry
-         WHERE {IS_NAMED} AND {condition}"
+         WHERE {IS_NAMED} AND {IS_QUEUED} AND {condition}"
     ))
 }
 
@@ -142,7 +145,7 @@ fn delete(has_counts: bool) -> String {
     let uncounted = if has_counts { subtract("TABLE deleted") } else { "SELECT".to_owned() };
     format!(
         "WITH deleted AS (
-             DELETE FROM walpost.dead_letter AS entry WHERE {IS_NAMED} AND entry.state <> 'drop'
+             DELETE FROM walpost.dead_letter AS entry WHERE {IS_NAMED} AND {IS_QUEUED} AND entry.state <> 'drop'
              RETURNING topic, octet_length(insert_message) AS bytes
          ), uncounted AS ({uncounted})
          SELECT set_config('walpost.has_spared', (count(*) < cardinality($2::bigint[]))::text, true) FROM deleted"
@@ -287,7 +290,9 @@ impl DlqTable {
             return Ok(0);
         }
         let relay = self.relay.clone();
-        let query = format!("SELECT FROM walpost.dead_letter AS entry WHERE {IS_NAMED} AND entry.state <> 'drop'");
+        let query = format!(
+            "SELECT FROM walpost.dead_letter AS entry WHERE {IS_NAMED} AND {IS_QUEUED} AND entry.state <> 'drop'"
+        );
         Ok(self.execute(&[(&query, vec![&relay, &ids])]).await?.len() as u64)
     }
 
@@ -304,7 +309,7 @@ impl DlqTable {
             "UPDATE walpost.dead_letter AS entry
              SET state = 'sent', attempts = 1, last_at = now(), ended_at = now(),
                  payload = NULL, payload_column = NULL, insert_message = ''
-             WHERE {IS_NAMED} AND {HAS_SPARED}"
+             WHERE {IS_NAMED} AND {IS_QUEUED} AND {HAS_SPARED}"
         );
         let remove_empty = remove_empty();
         let last_sent = sent.last().copied().unwrap_or_default();
@@ -323,7 +328,7 @@ impl DlqTable {
             statements.push((EXPLAIN, vec![&relay, &topic, &reason]));
         }
         if !statements.is_empty() {
-            self.execute(&statements).await?;
+            self.execute_sending(Sending::AtOnce, &statements).await?;
         }
         match step.read {
             Some(request) => self.read_page(&topic, request).await,
@@ -396,7 +401,7 @@ impl DlqTable {
                  route = new.route, key = new.key, queue = sha256(new.queue_text)
              FROM unnest($2::bigint[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::bytea[])
                  AS new (id, cause, reason, outbox_schema, outbox_table, route, key, queue_text)
-             WHERE entry.id = new.id AND {IS_NAMED}
+             WHERE entry.id = new.id AND entry.id = ANY ($2::bigint[]) AND {IS_QUEUED}
              RETURNING entry.id, entry.reason"
         );
         let uncount = uncount("true");
