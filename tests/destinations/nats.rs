@@ -106,6 +106,28 @@ fn interest_stream_is_closed_until_a_consumer_matches_the_subject() {
 }
 
 #[test]
+fn subject_for_each_entity_is_checked_only_where_a_stream_can_discard() {
+    const ENTITIES: u64 = 8000;
+    let (shop, server) = shop_and_server("", "");
+    let write = |route: &str, count: u64| {
+        shop.rig.sql(&format!(
+            "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
+             SELECT '{route}.' || n, n, 'E', '1' FROM generate_series(1, {count}) AS n"
+        ));
+    };
+    server.manage("CREATE", "kept", &json!({"name": "kept", "subjects": ["outbox.event.kept.*"]})).unwrap();
+    let lossy = json!({"name": "lossy", "subjects": ["outbox.event.lossy.*"], "retention": "interest"});
+    server.manage("CREATE", "lossy", &lossy).unwrap();
+    write("kept", ENTITIES);
+    write("lossy", 1);
+    let relay = shop.rig.start();
+    relay.wait_for_log("no consumer for outbox.event.lossy.1", LIMIT).unwrap();
+    eventually("the events", || server.manage("INFO", "kept", &json!({})).unwrap()["state"]["messages"] == ENTITIES);
+    let requests = server.api_requests().unwrap().unwrap();
+    assert!(requests < ENTITIES, "{requests} requests; a check of each subject takes two");
+}
+
+#[test]
 fn logs_in_with_an_nkey_over_mutual_tls_and_stops_at_a_wrong_login() {
     let dir = Scratch::new("tls").unwrap();
     let certificates = Certificates::make(dir.path()).unwrap();

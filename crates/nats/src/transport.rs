@@ -3,6 +3,7 @@
 mod batch;
 mod check;
 mod interest;
+mod kept;
 mod message;
 mod options;
 mod reader;
@@ -12,10 +13,12 @@ mod subjects;
 use std::sync::Arc;
 
 use batch::Batches;
+use kept::KeptSubjects;
 use message::Outgoing;
 use options::Options;
 use serde::Deserialize;
 use session::{Session, Unanswered};
+use tokio::time::Instant;
 use walpost_core::problem::finding::Finding;
 use walpost_core::util::options::OptionError;
 use walpost_sink::{
@@ -59,6 +62,7 @@ struct JetStream {
     options: Arc<Options>,
     session: Session,
     batches: Batches,
+    kept: KeptSubjects,
 }
 
 /// The answer to a message or a batch. The acknowledgement of a duplicate has the sequence of its original.
@@ -91,7 +95,8 @@ impl Ack {
 
 impl JetStream {
     async fn open(options: Arc<Options>, node: Node) -> Result<Arc<dyn Connection>, SendError> {
-        Ok(Arc::new(Self { session: Session::open(&options, node).await?, options, batches: Batches::default() }))
+        let session = Session::open(&options, node).await?;
+        Ok(Arc::new(Self { options, session, batches: Batches::default(), kept: KeptSubjects::default() }))
     }
 
     async fn publish(&self, message: &Message) -> Result<(), SendError> {
@@ -177,11 +182,12 @@ impl Connection for JetStream {
             return None;
         }
         // An invalid subject makes a dead letter.
-        self.options.subjects.of(&message.record).ok()
+        let subject = self.options.subjects.of(&message.record).ok()?;
+        self.kept.needs_check(&subject, Instant::now()).then_some(subject)
     }
 
     fn subscribers(self: Arc<Self>, subject: String) -> Pending<Subscribers> {
-        Box::pin(async move { interest::subscribers(&self.session, &subject).await })
+        Box::pin(async move { interest::subscribers(&self, &subject).await })
     }
 
     fn probe(self: Arc<Self>) -> Pending<()> {

@@ -157,6 +157,7 @@ impl Queues {
     }
 
     pub(crate) fn push(&mut self, ticket: Ticket, record: Arc<Record>, now: Moment) {
+        self.lanes.sweep(now);
         let lane = self.lanes.of(&record.topic);
         self.newest = self.newest.max(ticket);
         self.lanes[lane].hold(self.newest, &record, now);

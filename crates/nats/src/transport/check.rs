@@ -31,7 +31,7 @@ pub(super) async fn findings(jetstream: &JetStream, topics: &[String]) -> Result
     let options = &jetstream.options;
     let needed = topics.iter().filter(|topic| is_subject(topic) && !options.exempt.contains(topic));
     for subject in needed.flat_map(|topic| options.subjects.all(topic)).collect::<BTreeSet<_>>() {
-        if let Subscribers::Absent(error) = interest::subscribers(&jetstream.session, &subject).await? {
+        if let Subscribers::Absent(error) = interest::subscribers(jetstream, &subject).await? {
             findings.push(Finding::of(Severity::Error, Subject::other(format!("subject {subject}")), error.message));
         }
     }

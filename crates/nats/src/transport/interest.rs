@@ -3,33 +3,43 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use walpost_sink::{ErrorKind, SendError, Subscribers};
 
+use super::JetStream;
 use super::session::Session;
 
 /// The list of streams needs the cluster's leader, which publishing does not.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns whether the subject's stream would keep a message.
-pub(super) async fn subscribers(session: &Session, subject: &str) -> Result<Subscribers, SendError> {
-    // A stream of another account is not listed, so only publishing shows that there is none.
-    let Ok(Ok(streams)) = timeout(LIST_TIMEOUT, session.streams_of(subject)).await else {
-        return Ok(Subscribers::Present);
+pub(super) async fn subscribers(jetstream: &JetStream, subject: &str) -> Result<Subscribers, SendError> {
+    let JetStream { session, kept, .. } = jetstream;
+    let streams = match timeout(LIST_TIMEOUT, session.streams_of(subject)).await {
+        Ok(Ok(streams)) => streams,
+        // The user may not list the streams, so no subject can be checked.
+        Ok(Err(error)) if error.kind == ErrorKind::RouteClosed => {
+            kept.add([">"], Instant::now());
+            return Ok(Subscribers::Present);
+        }
+        _ => return Ok(Subscribers::Present),
     };
+    // A stream of another account is not listed, so only publishing shows that there is none.
     let Some(stream) = streams.first() else { return Ok(Subscribers::Present) };
     let info = match session.stream_info(stream).await {
         Err(error) if error.kind == ErrorKind::RouteClosed => return Ok(Subscribers::Present),
         info => info?,
     };
+    if info["config"]["retention"] != "interest" {
+        let filters = info["config"]["subjects"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        kept.add(filters, Instant::now());
+        return Ok(Subscribers::Present);
+    }
     Ok(missing_consumer(session, stream, &info, subject).await.map_or(Subscribers::Present, Subscribers::Absent))
 }
 
-/// Returns the error if the stream with this information would discard all messages that match a filter.
+/// Returns the error if the interest stream with this information would discard all messages that match a filter.
 async fn missing_consumer(session: &Session, stream: &str, info: &Value, filter: &str) -> Option<SendError> {
-    if info["config"]["retention"] != "interest" {
-        return None;
-    }
     // A user who may not list the consumers knows only their number.
     let stored = stored_subjects(&info["config"]["subject_transform"], filter);
     if info["state"]["consumer_count"] != 0 && may_match(&session.consumers(stream).await.ok()?, &stored) {
@@ -81,7 +91,7 @@ fn may_match(page: &Value, filter: &str) -> bool {
 }
 
 /// Returns whether any subject matches both filters.
-fn overlap(one: &str, other: &str) -> bool {
+pub(super) fn overlap(one: &str, other: &str) -> bool {
     let mut one = one.split('.');
     let mut other = other.split('.');
     loop {

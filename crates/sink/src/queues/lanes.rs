@@ -23,6 +23,10 @@ const REMEMBERED_FOR: Duration = Duration::from_mins(10);
 /// Rows choose the topics, so idle lanes are forgotten earlier if there are more than this.
 const MAX_IDLE_LANES: usize = 1000;
 
+/// If each event has a topic of its own, even that takes too much memory. So each time this many lanes have been added,
+/// the idle ones without trouble are forgotten at once.
+const SWEEP_EVERY: usize = 5000;
+
 /// Only the answers of this period decide whether the destination throttles one topic or all.
 const THROTTLING_PERIOD: Duration = Duration::from_secs(10);
 
@@ -39,6 +43,7 @@ pub(super) struct Lanes {
     ready: BTreeSet<(usize, Ticket, LaneId)>,
     /// The other lanes with new records.
     troubled: BTreeSet<LaneId>,
+    added_since_sweep: usize,
 }
 
 #[derive(Debug, Default)]
@@ -122,6 +127,7 @@ impl Lanes {
         }
         let id = LaneId(self.lanes.insert(Lane { topic: Arc::clone(topic), ..Lane::default() }));
         self.by_topic.insert(Arc::clone(topic), id);
+        self.added_since_sweep += 1;
         id
     }
 
@@ -178,9 +184,20 @@ impl Lanes {
     /// Forgets the lanes that have been idle for long.
     pub(super) fn expire(&mut self, now: Moment) {
         let kept_for = if self.lanes.len() > MAX_IDLE_LANES { THROTTLING_PERIOD } else { REMEMBERED_FOR };
+        self.forget_idle(now, |lane| lane.answered.is_some_and(|(at, _)| now.since(at) < kept_for));
+    }
+
+    /// Forgets the idle lanes without trouble, if many lanes are new.
+    pub(super) fn sweep(&mut self, now: Moment) {
+        if self.added_since_sweep >= SWEEP_EVERY {
+            self.added_since_sweep = 0;
+            self.forget_idle(now, |lane| lane.is_suspect || lane.max_open.is_some());
+        }
+    }
+
+    fn forget_idle(&mut self, now: Moment, is_remembered: impl Fn(&Lane) -> bool) {
         self.lanes.retain(|_, lane| {
-            let is_recent = lane.answered.is_some_and(|(at, _)| now.since(at) < kept_for);
-            let is_kept = lane.held > 0 || lane.open > 0 || is_recent || lane.paused_until > Some(now);
+            let is_kept = lane.held > 0 || lane.open > 0 || lane.paused_until > Some(now) || is_remembered(lane);
             if !is_kept {
                 self.by_topic.remove(&lane.topic);
             }
@@ -200,5 +217,27 @@ impl Index<LaneId> for Lanes {
 impl IndexMut<LaneId> for Lanes {
     fn index_mut(&mut self, id: LaneId) -> &mut Lane {
         &mut self.lanes[id.0]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topic_for_each_event_leaves_few_lanes_and_keeps_those_in_use_or_in_trouble() {
+        let now = Moment::default();
+        let mut lanes = Lanes::default();
+        let busy = lanes.of(&"busy".into());
+        lanes[busy].held = 1;
+        let suspect = lanes.of(&"suspect".into());
+        lanes[suspect].is_suspect = true;
+        for number in 0..10 * SWEEP_EVERY {
+            lanes.sweep(now);
+            let id = lanes.of(&format!("order.{number}").into());
+            lanes[id].answered = Some((now, true));
+            assert!(lanes.lanes.len() <= SWEEP_EVERY + 2);
+        }
+        assert_eq!([lanes.find("busy"), lanes.find("suspect")], [Some(busy), Some(suspect)]);
     }
 }

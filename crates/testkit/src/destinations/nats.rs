@@ -85,6 +85,15 @@ impl Nats {
         self.call_api(&format!("CONSUMER.DURABLE.CREATE.{stream}.{name}"), &arguments).map(drop)
     }
 
+    /// Returns how many requests to the JetStream API the server has answered, if it reports that.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server refuses.
+    pub fn api_requests(&self) -> Result<Option<u64>, Error> {
+        Ok(self.call_api("INFO", &json!({}))?["api"]["total"].as_u64())
+    }
+
     fn call_api(&self, operation: &str, arguments: &Value) -> Result<Value, Error> {
         let subject = format!("$JS.API.{operation}");
         let request = async || {
