@@ -199,17 +199,7 @@ impl Queues {
                 let ((_, ticket), record) = self.delayed.pop_first()?;
                 (self.lanes.of(&record.topic), (ticket, record))
             }
-            Turn::New(id) | Turn::Extra(id) | Turn::Suspect(id) => {
-                let lane = &mut self.lanes[id];
-                (
-                    id,
-                    if std::mem::take(&mut lane.prefers_newest) {
-                        lane.new.pop_last()?
-                    } else {
-                        lane.new.pop_first()?
-                    },
-                )
-            }
+            Turn::New(id) | Turn::Extra(id) | Turn::Suspect(id) => (id, self.lanes[id].take_turn(now)?),
         };
         if !matches!(turn, Turn::Extra(_)) {
             self.limit.started(self.open.len(), now);

@@ -3,6 +3,7 @@
 use walpost_testkit::destinations::{Reply, Server as _, Webhook};
 use walpost_testkit::relay::Says as _;
 
+use super::Team;
 use super::webhook::{LATE, await_open, expect_late, open, write_late};
 use crate::support::rig::{LIMIT, eventually};
 use crate::support::shop::{Shop, TOPIC};
@@ -68,6 +69,22 @@ fn waiting_topic_has_no_limit_on_keys() {
     shop.expect(&receiver, 1);
     await_queued(&shop, 70_000);
     shop.call("status").assert_said(10, &["[rows_deferred] … 70000 events"]);
+}
+
+#[test]
+fn long_queue_goes_out_in_order_whether_or_not_the_server_allows_a_second_connection() {
+    const EVENTS: u32 = 12_000;
+    for allows_connections in [true, false] {
+        let mut team = Team::prepare();
+        team.0.start_instances().unwrap();
+        team.write("outbox", "late", 1..=EVENTS, 500);
+        team.await_open(EVENTS);
+        let limit = if allows_connections { -1 } else { 0 };
+        team.0.value(&format!("ALTER ROLE walpost CONNECTION LIMIT {limit}; SELECT 1")).unwrap();
+        team.0.create_topic("late").unwrap();
+        team.expect("late", EVENTS);
+        team.await_open(0);
+    }
 }
 
 #[test]

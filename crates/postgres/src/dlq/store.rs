@@ -5,6 +5,7 @@
 
 mod adoption;
 mod clearing;
+mod page_reader;
 mod probing;
 mod rerouting;
 mod restart;
@@ -14,6 +15,7 @@ mod transaction;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use page_reader::PageReader;
 use tokio_postgres::Row;
 use tokio_postgres::types::{PgLsn, ToSql};
 use transaction::{Sending, transact, transact_at_once};
@@ -77,6 +79,7 @@ pub struct DlqTable {
     keep_ended: Duration,
     is_for_standbys: bool,
     session: Option<Session>,
+    page_reader: PageReader,
     /// The WAL flush position after the last new entry, as seen by the current session.
     written_lsn: Option<PgLsn>,
     charset: Option<Charset>,
@@ -119,6 +122,7 @@ impl DlqTable {
             keep_ended,
             is_for_standbys: false,
             session: None,
+            page_reader: PageReader::default(),
             written_lsn: None,
             charset: None,
             purged: None,
@@ -192,15 +196,12 @@ impl DlqTable {
     }
 
     async fn take_session(&mut self) -> Result<Session, SqlError> {
+        self.page_reader.close_if_idle();
         match self.session.take().filter(|session| !session.is_closed()) {
             Some(session) => Ok(session),
             None => {
                 self.written_lsn = None;
-                let session = Session::connect(&self.connection, STATEMENT_TIMEOUT).await?;
-                session.commit_durably().await?;
-                // This ties each lookup of a queue to the index that has its order, whatever the statistics say.
-                session.set(&[("enable_sort", "off")]).await?;
-                Ok(session)
+                connect(&self.connection).await
             }
         }
     }
@@ -254,6 +255,14 @@ impl DlqTable {
             }
         }
     }
+}
+
+async fn connect(connection: &ConnectionSettings) -> Result<Session, SqlError> {
+    let session = Session::connect(connection, STATEMENT_TIMEOUT).await?;
+    session.commit_durably().await?;
+    // This ties each lookup of a queue to the index that has its order, whatever the statistics say.
+    session.set(&[("enable_sort", "off")]).await?;
+    Ok(session)
 }
 
 impl DeadLetters for DlqTable {
@@ -438,6 +447,7 @@ impl DeadLetters for DlqTable {
     }
 
     async fn tidy(&mut self) {
+        self.page_reader.close_if_idle();
         self.purge().await;
     }
 }

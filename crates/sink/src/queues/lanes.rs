@@ -63,9 +63,9 @@ pub(super) struct Lane {
     rank: Option<(usize, Ticket)>,
     /// The number of its records that are not reported yet.
     pub(super) held: usize,
-    /// The time of its last success, or the later one at which it got records again.
+    /// The time of its last success, or the later one at which it got records again or its turn came.
     pub(super) progressed_at: Moment,
-    /// The newest ticket of any lane at that time, and the bytes that this lane has got since.
+    /// The newest ticket of any lane at that success or those records, and the bytes that this lane has got since.
     pub(super) ticket_at_progress: u64,
     pub(super) bytes_since_progress: usize,
     /// The time of its last answer, and whether that was a success.
@@ -85,6 +85,20 @@ impl Lane {
     pub(super) fn has_share(&self, all_open: usize, concurrency: usize) -> bool {
         self.open < OPEN_PER_FREE * concurrency.saturating_sub(all_open)
             && self.max_open.is_none_or(|max| self.open < max)
+    }
+
+    /// Returns whether nothing but the other lanes keeps it from sending.
+    pub(super) fn only_awaits_its_turn(&self) -> bool {
+        let has_failed = self.answered.is_some_and(|(_, has_succeeded)| !has_succeeded);
+        self.open == 0 && !self.new.is_empty() && !has_failed && self.paused_until.is_none()
+    }
+
+    /// Removes the new record that goes next.
+    pub(super) fn take_turn(&mut self, now: Moment) -> Option<(Ticket, Arc<Record>)> {
+        if self.only_awaits_its_turn() {
+            self.progressed_at = now;
+        }
+        if std::mem::take(&mut self.prefers_newest) { self.new.pop_last() } else { self.new.pop_first() }
     }
 
     pub(super) fn hold(&mut self, ticket: Ticket, record: &Record, now: Moment) {

@@ -46,7 +46,9 @@ impl Queues {
     pub(crate) fn shed(&mut self, now: Moment) -> Option<Moment> {
         let shedding = self.shedding.filter(|_| self.has_several_topics && self.held > 0)?;
         if now >= self.shed_at && self.paused_until <= Some(now) {
-            let stuck = self.lanes.iter().filter(|(id, lane)| lane.held > 0 && self.is_in_the_way(*id, shedding, now));
+            let is_any_working = self.lanes.iter().any(|(_, lane)| is_working(lane, now));
+            let is_in_the_way = |id| self.is_in_the_way(id, shedding, is_any_working, now);
+            let stuck = self.lanes.iter().filter(|(id, lane)| lane.held > 0 && is_in_the_way(*id));
             for id in Vec::from_iter(stuck.map(|(id, _)| id)) {
                 self.give_back(id, now);
             }
@@ -57,7 +59,7 @@ impl Queues {
         Some(self.shed_at)
     }
 
-    fn is_in_the_way(&self, id: LaneId, shedding: Shedding, now: Moment) -> bool {
+    fn is_in_the_way(&self, id: LaneId, shedding: Shedding, is_any_working: bool, now: Moment) -> bool {
         let lane = &self.lanes[id];
         let others = || self.lanes.iter().filter(move |(other, _)| *other != id).map(|(_, other)| other);
         let stuck_for = now.since(lane.progressed_at);
@@ -66,6 +68,9 @@ impl Queues {
             let is_slower =
                 |other: &Lane| lane.max_open.is_some() || lane.latency >= SLOW_LATENCY.max(other.latency * SLOW_FACTOR);
             return is_behind && others().any(|other| is_working(other, now) && is_slower(other));
+        }
+        if lane.only_awaits_its_turn() {
+            return false;
         }
         let later_records =
             usize::try_from(self.newest.0.saturating_sub(lane.ticket_at_progress)).unwrap_or(usize::MAX);
@@ -76,8 +81,7 @@ impl Queues {
             return false;
         }
         // If no other topic has been tried, its rows may be behind those that fill the room.
-        others().any(|other| is_working(other, now))
-            || (fills_room && others().all(|other| other.answered.is_none() && other.held == 0))
+        is_any_working || (fills_room && others().all(|other| other.answered.is_none() && other.held == 0))
     }
 
     /// Fails the first record of each key, and withdraws the later ones. An open request goes on, and its key stays busy.

@@ -1,6 +1,7 @@
 //! Computes totals over the open entries of a DLQ.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio_postgres::Row;
@@ -115,9 +116,11 @@ async fn count(session: &Session, relay: &str, sight: Sight) -> Result<Tally, Er
         tally.following_topics = following_topics(session, relay).await?;
     }
     let has_counts = RelayTable::DeferredTopic.is_readable(session).await?;
+    let mut queues = Vec::new();
     for row in session.query(&topics::summary(has_counts), &[&relay]).await? {
-        tally.add_topic_queue(&row)?;
+        queues.push(tally.add_topic_queue(&row)?);
     }
+    tally.routes = merge_routes(tally.routes, queues);
     tally.routes.sort_by_key(|route| Reverse(route.age));
     Ok(tally)
 }
@@ -134,9 +137,31 @@ async fn following_topics(session: &Session, relay: &str) -> Result<Vec<(String,
     rows.iter().map(|row| Ok((field(row, "topic")?, field::<i64>(row, "rows")?.unsigned_abs()))).collect()
 }
 
+/// Gives the rows that are deferred by key the reason of their topic's queue, if it has one.
+fn merge_routes(by_key: Vec<WaitingRows>, queues: Vec<WaitingRows>) -> Vec<WaitingRows> {
+    let route_of = |rows: &WaitingRows| Some(Deferred::from_stored(rows.reason.as_deref()?)?.route().to_owned());
+    let mut merged: Vec<WaitingRows> = Vec::new();
+    let mut indexes = HashMap::new();
+    for rows in by_key {
+        indexes.entry(route_of(&rows)).or_insert(merged.len());
+        merged.push(rows);
+    }
+    for queue in queues {
+        match indexes.remove(&route_of(&queue)) {
+            Some(index) => {
+                let rows = &mut merged[index];
+                *rows = WaitingRows { rows: rows.rows + queue.rows, age: rows.age.max(queue.age), ..queue };
+            }
+            None if queue.rows > 0 => merged.push(queue),
+            None => {}
+        }
+    }
+    merged
+}
+
 impl Tally {
-    /// Adds the queue of one topic. The rows that are deferred by key for that topic then share its reason.
-    fn add_topic_queue(&mut self, row: &Row) -> Result<(), Error> {
+    /// Adds the queue of one topic to the totals, and returns its rows.
+    fn add_topic_queue(&mut self, row: &Row) -> Result<WaitingRows, Error> {
         let dropping: i64 = field(row, "dropping")?;
         let entries = field::<i64>(row, "rows")?.max(dropping).max(1);
         let bytes = field::<i64>(row, "bytes")?.max(0);
@@ -150,18 +175,7 @@ impl Tally {
         self.summary.marked += dropping;
         self.summary.parked_bytes += bytes;
         self.summary.oldest = self.summary.oldest.max(Some(age));
-        let mut waiting = WaitingRows { reason: Some(field(row, "reason")?), rows, age };
-        let route_of = |rows: &WaitingRows| Some(Deferred::from_stored(rows.reason.as_deref()?)?.route().to_owned());
-        let route = route_of(&waiting);
-        if let Some(index) = self.routes.iter().position(|other| route_of(other) == route) {
-            let by_key = self.routes.swap_remove(index);
-            waiting.rows += by_key.rows;
-            waiting.age = waiting.age.max(by_key.age);
-        }
-        if waiting.rows > 0 {
-            self.routes.push(waiting);
-        }
-        Ok(())
+        Ok(WaitingRows { reason: Some(field(row, "reason")?), rows, age })
     }
 
     /// Adds the queues that wait for one route, those that are being sent, or all others.
@@ -192,5 +206,23 @@ impl Tally {
             self.routes.push(WaitingRows { reason, rows: number("followers")?.unsigned_abs(), age });
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn waiting(topic: &str, is_limited: bool, rows: u64, seconds: u64) -> WaitingRows {
+        let reason = Deferred::behind(topic, is_limited).problem().to_stored();
+        WaitingRows { reason: Some(reason), rows, age: Duration::from_secs(seconds) }
+    }
+
+    #[test]
+    fn rows_deferred_by_key_join_the_queue_of_their_topic() {
+        let by_key = vec![waiting("a", false, 1, 50), waiting("b", false, 2, 20)];
+        let queues = vec![waiting("c", true, 10, 5), waiting("a", true, 30, 7), waiting("dropped", true, 0, 9)];
+        let expected = [waiting("a", true, 31, 50), waiting("b", false, 2, 20), waiting("c", true, 10, 5)];
+        assert_eq!(merge_routes(by_key, queues), expected);
     }
 }

@@ -33,6 +33,9 @@ use crate::objects::RelayTable;
 /// A queue with fewer rows is counted again at each start, in case another program has changed it.
 const RECOUNTED_ROWS: u32 = 60_000;
 
+/// While this many rows are deleted, a second connection reads the next page.
+const MANY_SENT_ROWS: usize = 500;
+
 /// The columns with which a row can be routed again, apart from `insert_message`.
 const ROW_COLUMNS: &str =
     "id, timeline, commit_lsn, ordinal, commit_time, outbox_schema, outbox_table, relation_message, state";
@@ -327,7 +330,11 @@ impl DlqTable {
         if has_counts && reason.is_some() {
             statements.push((EXPLAIN, vec![&relay, &topic, &reason]));
         }
-        if !statements.is_empty() {
+        if let Some(request) = step.read.filter(|request| is_worth_reading_beside(request, &step.sent)) {
+            if let Some(page) = self.execute_beside_read(&statements, &topic, request).await? {
+                return Ok(page);
+            }
+        } else if !statements.is_empty() {
             self.execute_sending(Sending::AtOnce, &statements).await?;
         }
         match step.read {
@@ -336,11 +343,36 @@ impl DlqTable {
         }
     }
 
+    /// Runs the statements while a second connection reads a page. Returns the page only if it is plain, and if more
+    /// rows follow it, so that the end of a queue is always found after the deletion.
+    async fn execute_beside_read(
+        &mut self,
+        statements: &[Statement<'_>],
+        topic: &str,
+        request: PageRequest,
+    ) -> Result<Option<Page>, Error> {
+        let relay = self.relay.clone();
+        let connection = self.connection.clone();
+        let mut reader = std::mem::take(&mut self.page_reader);
+        let read = async {
+            let [rows, bytes] = page_limits(request);
+            let parameters: [&(dyn ToSql + Sync); 5] = [&relay, &topic, &request.after.0, &rows, &bytes];
+            let rows = reader.read(&connection, &page_of_small_rows(), &parameters).await.unwrap_or_default();
+            match rows.split_at_checked(request.size.records) {
+                Some((page, [_next])) => plain_page(page, false),
+                _ => Ok(None),
+            }
+        };
+        let (executed, page) = tokio::join!(self.execute_sending(Sending::AtOnce, statements), read);
+        self.page_reader = reader;
+        executed?;
+        page
+    }
+
     /// Reads a page of the queue with this stored name.
     pub(super) async fn read_page(&mut self, topic: &str, request: PageRequest) -> Result<Page, Error> {
         let relay = self.relay.clone();
-        let [rows, bytes] =
-            [request.size.records, request.size.bytes].map(|limit| i64::try_from(limit).unwrap_or(1 << 40));
+        let [rows, bytes] = page_limits(request);
         let parameters: Vec<&(dyn ToSql + Sync)> = vec![&relay, &topic, &request.after.0, &rows, &bytes];
         let mut page = None;
         if !request.with_records {
@@ -421,6 +453,16 @@ impl DlqTable {
         }
         Ok(rows.iter().map(|(id, _)| separated.contains(id)).collect())
     }
+}
+
+/// Returns the most rows and bytes of a page.
+fn page_limits(request: PageRequest) -> [i64; 2] {
+    [request.size.records, request.size.bytes].map(|limit| i64::try_from(limit).unwrap_or(1 << 40))
+}
+
+/// Returns whether the deletion of the sent rows takes a while, and cannot change the page.
+fn is_worth_reading_beside(request: &PageRequest, sent: &[DeadLetterId]) -> bool {
+    sent.len() >= MANY_SENT_ROWS && !request.with_records && sent.iter().all(|id| *id <= request.after)
 }
 
 fn stored_queue(row: &Row, has_moved: bool) -> Result<StoredQueue, Error> {
