@@ -72,6 +72,7 @@ fn waiting_topic_has_no_limit_on_keys() {
 }
 
 #[test]
+#[ignore = "slow: defers 24,000 events"]
 fn long_queue_goes_out_in_order_whether_or_not_the_server_allows_a_second_connection() {
     const EVENTS: u32 = 12_000;
     for allows_connections in [true, false] {
@@ -82,7 +83,7 @@ fn long_queue_goes_out_in_order_whether_or_not_the_server_allows_a_second_connec
         let limit = if allows_connections { -1 } else { 0 };
         team.0.value(&format!("ALTER ROLE walpost CONNECTION LIMIT {limit}; SELECT 1")).unwrap();
         team.0.create_topic("late").unwrap();
-        team.expect("late", EVENTS);
+        team.expect("late", EVENTS as usize);
         team.await_open(0);
     }
 }

@@ -126,7 +126,8 @@ fn stuck_topic_gives_its_records_back_once_it_is_in_the_way() {
 fn topics_that_only_wait_for_their_turn_give_nothing_back() {
     let mut world = with_shedding();
     world.write((0..3000).map(|topic| topic * KEYS_PER_TOPIC));
-    world.serve(|_, now| now.after(Duration::from_millis(400)), |world| world.queues.held == 0);
+    let is_done = |world: &World| world.stored.len() + world.given_back.len() >= 3000;
+    world.serve(|_, now| now.after(Duration::from_millis(400)), is_done);
     assert!(world.now.elapsed() > Duration::from_secs(10), "the last topics must have waited for long");
     assert_eq!((world.given_back.len(), world.stored.len()), (0, 3000));
 }
