@@ -517,5 +517,7 @@ fn batcher(settings: &Settings) -> Batcher<Message> {
     let capacity = settings.capacity();
     let linger = settings.linger();
     let is_transactional = settings.is_transactional();
-    Batcher::new(batching::Options { capacity, max_batch, linger, is_transactional }, Instant::now())
+    let transaction_timeout = settings.transaction_timeout();
+    let options = batching::Options { capacity, max_batch, linger, is_transactional, transaction_timeout };
+    Batcher::new(options, Instant::now())
 }

@@ -81,6 +81,8 @@ pub(crate) struct Options {
     pub(crate) linger: Option<Duration>,
     /// Whether the records belong to transactions, which need no first writes.
     pub(crate) is_transactional: bool,
+    /// The age at which the brokers abort a transaction.
+    pub(crate) transaction_timeout: Duration,
 }
 
 /// Records to pass to the client together.
@@ -146,7 +148,7 @@ impl<T> Batcher<T> {
         Self {
             options,
             pacing: Pacing::new(options, now),
-            throughput: Throughput::new(now),
+            throughput: Throughput::new(options.transaction_timeout, now),
             congestion: Congestion::default(),
             topics: Vec::new(),
             queues: Vec::new(),
@@ -199,10 +201,18 @@ impl<T> Batcher<T> {
     }
 
     /// Returns whether a record of this size is within the capacity. A single record always is.
+    ///
+    /// A transaction also takes no further record while it has more requests pending than the brokers can serve in time.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
         let Window { records: max_records, bytes: max_bytes } = self.options.capacity;
         let records = self.outstanding();
-        records == 0 || (records < max_records && self.waiting.bytes + self.sent.bytes + bytes <= max_bytes)
+        let fits = records < max_records && self.waiting.bytes + self.sent.bytes + bytes <= max_bytes;
+        records == 0 || (fits && !self.is_transaction_overloaded())
+    }
+
+    fn is_transaction_overloaded(&self) -> bool {
+        let requests = self.clients[FIRST_CLIENT].ready.len() + self.in_flight.len();
+        self.options.is_transactional && requests >= self.throughput.max_requests()
     }
 
     /// Returns how many records the caller should keep pending. While some partitions are stalled and others are not,
@@ -503,7 +513,7 @@ impl<T> Batcher<T> {
         let Some(Written { partition, leader }) = written_to else { return };
         self.newest_acknowledged = self.newest_acknowledged.max(batch.number);
         self.note_queue_movement(batch.sent_at, now);
-        self.throughput.on_acknowledged(batch.bytes, now);
+        self.throughput.on_acknowledged(batch.bytes, self.pacing.replicated_partitions, now);
         self.pacing.on_round_trip(now.saturating_duration_since(batch.sent_at));
         // Without replication, requests queue only when the broker is overloaded, and more clients would not help.
         if self.topics[topic].is_replicated() {

@@ -78,7 +78,7 @@ pub(super) struct Pacing {
     options: Options,
     partitions: usize,
     /// How many of them are replicated.
-    replicated_partitions: usize,
+    pub(super) replicated_partitions: usize,
     /// Whether there are several clients, which need memory of their own.
     pub(super) has_pool: bool,
     /// The shortest time that a batch has taken, and the number of batches.

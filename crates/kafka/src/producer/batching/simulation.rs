@@ -95,6 +95,7 @@ impl World {
             max_batch: Window { records: 1 + random.below(20), bytes: 50 + random.below(1_000) },
             linger: (random.below(2) == 0).then(|| Duration::from_millis(random.below(50) as u64)),
             is_transactional: !needs_first_write,
+            transaction_timeout: Duration::from_mins(1),
         };
         let mut world = Self {
             hazard,

@@ -15,7 +15,8 @@ struct Fixture {
 
 fn options() -> Options {
     let max_batch = Window { records: 3_000, bytes: 1_000_000 };
-    Options { capacity: Window::UNLIMITED, max_batch, linger: None, is_transactional: false }
+    let transaction_timeout = Duration::from_mins(1);
+    Options { capacity: Window::UNLIMITED, max_batch, linger: None, is_transactional: false, transaction_timeout }
 }
 
 fn unreplicated(count: usize) -> Partitions {
@@ -415,4 +416,24 @@ fn replicated_batches_are_overdue_only_when_their_queue_stops_and_the_pool_has_r
     assert_eq!(shapes(&fixture.due()), []);
     fixture.batcher.use_only_first_client();
     assert_eq!(fixture.due().len(), 40);
+}
+
+#[test]
+fn transaction_has_room_only_for_the_requests_that_fit_into_its_timeout() {
+    let options = Options { transaction_timeout: Duration::from_secs(5), ..options() };
+    let mut at_least_once = Fixture::new(options, 200);
+    at_least_once.push_to(0..200);
+    assert!(at_least_once.batcher.has_room(100));
+
+    let mut fixture = Fixture::opened(options, 200);
+    fixture.push_to((0..49).cycle().take(5000));
+    assert!(fixture.batcher.has_room(100), "further records of a partition need no further request");
+    fixture.push_to([49]);
+    assert!(!fixture.batcher.has_room(100));
+    fixture.batcher.hurry();
+    let batches = fixture.due();
+    assert!(!fixture.batcher.has_room(100));
+    fixture.acknowledge(&batches);
+    fixture.push_to(0..99);
+    assert!(fixture.batcher.has_room(100), "the brokers have proven that they serve more");
 }
