@@ -51,7 +51,7 @@ exits! {
     Configuration = 3,
     /// PostgreSQL rejected a request, and an operator must fix the cause
     SourceRefused = 4,
-    /// `walpost check` or `contract check` found a problem, `reconcile` or `shadow` a difference, or `wait` a dead letter, or a `dlq` request came too late
+    /// `walpost check`, `contract check` or `tail --no-follow` found a problem, `reconcile` or `shadow` a difference, or `wait` a dead letter, or a `dlq` request came too late
     Findings = 5,
     /// The sink rejected a request, and an operator must fix the cause
     SinkRefused = 6,

@@ -486,8 +486,8 @@ section! {
             "{ \"bootstrap.servers\" = \"127.0.0.1:9092\" }" | "{ \"bootstrap.servers\" = \"127.0.0.1:9093\" }";
         /// Makes walpost create missing event topics. It takes Kafka Connect's `topic.creation.*` options without that
         /// prefix: `default.partitions`, `default.replication.factor`, any topic setting such as
-        /// `default.retention.ms`, and further `groups` with their `include` and `exclude` patterns. Both counts
-        /// default to the brokers' settings.
+        /// `default.retention.ms`, and further `groups` with their `include` and `exclude` patterns. By default, a
+        /// topic has the brokers' number of partitions, and three replicas if there are that many brokers.
         topic_creation: Properties<true> = Properties::default(),
             "{ \"default.partitions\" = 6 }" | "{ \"default.partitions\" = 3 }";
         /// Whether an [old record](kafka.md#old-records-and-retention) keeps its timestamp, although Kafka may then

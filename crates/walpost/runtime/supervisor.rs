@@ -244,7 +244,7 @@ impl Supervisor {
                 Decision::Pause(reason) => {
                     self.recorder.reconnecting(cause, &reason);
                     if self.waits.is_new_reason(&reason) {
-                        synchronous::log_pause(&reason);
+                        synchronous::log_conflict(&reason);
                     }
                     self.wait(STAND_BY_INTERVAL).await;
                 }

@@ -14,7 +14,6 @@ use walpost_core::problem::subject::Subject;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::InvalidOperation;
 use walpost_core::router::outbox::Outbox;
-use walpost_core::rows::Name;
 use walpost_core::severity::Severity;
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
@@ -151,10 +150,13 @@ pub(crate) fn open_dead_letters(count: u64) {
     }
 }
 
-/// Logs that the deferred or retrying rows of a finding have left.
+/// Logs that the deferred or retrying rows of a finding wait no longer. A long queue may still be going out.
 pub(crate) fn wait_ended(finding: &Finding) {
-    let name = if finding.code == codes::ROWS_DEFERRED { Name::Deferred } else { Name::Retrying };
-    tracing::info!(code = "wait_ended", subject = finding.subject.to_string(), "no event is {name} any more");
+    let message = match finding.code {
+        codes::ROWS_DEFERRED => "its deferred events are being sent, or have left",
+        _ => "no event is retrying any more",
+    };
+    tracing::info!(code = "wait_ended", subject = finding.subject.to_string(), "{message}");
 }
 
 /// Logs that the previous instance left its marker. `since` is the commit time at the checkpoint.

@@ -23,7 +23,7 @@ section! {
     DRAINED = "drained":
         "`run --drain` has settled all events from before its start.";
     DELIVERY_RESUMED = "delivery_resumed": "Delivery is progressing again.";
-    WAIT_ENDED = "wait_ended": "The deferred events of a topic, or the retrying rows of a polled table, have left.";
+    WAIT_ENDED = "wait_ended": "A topic's deferred events are being sent or have left, or no polled row is retrying.";
     DESTINATION_CHECKED = "destination_checked": "The relay has tried its first login to the destination.";
     STOP_UNRECORDED = "stop_unrecorded":
         "PostgreSQL has restarted since the previous instance ran, which therefore could not record a clean stop.";

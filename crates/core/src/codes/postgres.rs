@@ -116,7 +116,7 @@ section! {
     SYNCHRONOUS_STANDBY_MATCH = "synchronous_standby_match" (Lasting):
         "`synchronous_standby_names` matches the relay. Name your database replicas.";
     SYNCHRONOUS_STANDBY = "synchronous_standby" (Passing):
-        "The relay paused because it was chosen as a synchronous database replica. Name your database replicas.";
+        "The relay stopped streaming, because it became a synchronous database replica. Name your database replicas.";
     ENCODING_SQL_ASCII = "encoding_sql_ascii" (Lasting):
         "The database does not validate text, and invalid UTF-8 stops the stream.";
     ENCODING_CONVERTED = "encoding_converted": "Text is converted to UTF-8, and unconvertible bytes stop the stream.";

@@ -73,7 +73,7 @@ section! {
         ///   Use `hold` if consumers need that order. The rows of an added outbox that this file lacks wait there too.
         ///   Poll mode treats it as `hold`. It cannot be combined with the `kafka` store, `keep = "reference"`,
         ///   `on_bad_row = "stop"` or limits for closed topics under `[retry]`.
-        /// - `hold`: pause all delivery until the topic accepts records, and likewise at a row of an added outbox that
+        /// - `hold`: stop all delivery until the topic accepts records, and likewise at a row of an added outbox that
         ///   this file lacks. In poll mode, only that topic's rows wait.
         /// - `dead_letter`: dead-letter the topic's rows like bad rows, which you must then replay.
         on_closed_route: Option<OnClosedRoute> = None, "\"dead_letter\"" | "\"hold\"";

@@ -72,7 +72,7 @@ section! {
         /// With a destination other than Kafka, a claim lasts at least twice its `timeout_ms`.
         lease_ms: Millis = Millis(10_000), "30000" | "10000";
         /// The time between two reads of an idle table; at most a minute. It is the longest delay of the first event
-        /// after a pause. While events arrive, the relay reads every few milliseconds.
+        /// after a quiet time. While events arrive, the relay reads every few milliseconds.
         idle_interval_ms: Millis = Millis(250), "50" | "250";
         /// The number of attempts after which a row has failed, when its topic is missing or denied; at most 10,000.
         /// By default, the row waits until the topic accepts it. `[retry]` sets the delays, which are at least two

@@ -119,7 +119,7 @@ impl Supervisor {
     fn end_by(&mut self, interruption: Interruption) -> AttemptEnd {
         match interruption {
             Interruption::Lost(error) => AttemptEnd::Postgres(error),
-            Interruption::Synchronous(conflict) => self.pause_for(conflict),
+            Interruption::Synchronous(conflict) => self.close_for(conflict),
         }
     }
 

@@ -93,7 +93,7 @@ impl Supervisor {
         };
         match guard.run(stream, remaining_steps).await {
             Ok((stream, inventoried)) => self.complete(stream, inventoried?).await,
-            Err(conflict) => Err(self.pause_for(conflict)),
+            Err(conflict) => Err(self.close_for(conflict)),
         }
     }
 

@@ -143,7 +143,7 @@ impl Supervisor {
             (Reason::Synchronous(conflict), _) => {
                 // `drive` has logged it.
                 self.waits.set_reason(&conflict.problem());
-                self.pause_for(conflict)
+                self.close_for(conflict)
             }
             (Reason::Undecodable, Some(error)) => {
                 // The process is about to exit, so no later session can use the in-memory progress.

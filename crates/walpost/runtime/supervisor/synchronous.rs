@@ -71,20 +71,20 @@ impl Supervisor {
     }
 
     /// Records that the relay closed its stream because of this conflict.
-    pub(super) fn pause_for(&mut self, conflict: Conflict) -> AttemptEnd {
+    pub(super) fn close_for(&mut self, conflict: Conflict) -> AttemptEnd {
         self.walsender.last_conflict = Some((conflict.clone(), Instant::now()));
         AttemptEnd::Synchronous(conflict)
     }
 }
 
-pub(super) fn log_pause(reason: &Problem) {
-    tracing::warn!(code = "synchronous_standby", reason = reason.without_code(), "paused");
+pub(super) fn log_conflict(reason: &Problem) {
+    tracing::warn!(code = "synchronous_standby", reason = reason.without_code(), "not streaming");
 }
 
 /// Logs the conflict and shows it in `/readyz` at once, because a blocked sink can delay the end of the session.
 pub(super) fn report(status: &SharedStatus, conflict: &Conflict) {
     let reason = conflict.problem();
-    log_pause(&reason);
+    log_conflict(&reason);
     status.lock().down_since = status.clock().now();
     status.enter(Phase::Reconnecting(reason));
 }

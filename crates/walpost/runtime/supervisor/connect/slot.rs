@@ -37,7 +37,7 @@ impl Supervisor {
         self.renew_unused_sink();
         // Before the claim, whose commit would wait for this relay.
         if let Some(conflict) = self.walsender_watch().check(sql).await?.conflict {
-            return Err(self.pause_for(conflict));
+            return Err(self.close_for(conflict));
         }
         Ok((stream, Acquired { observed }))
     }

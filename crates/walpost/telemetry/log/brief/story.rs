@@ -317,7 +317,8 @@ mod tests {
         let warning =
             |code, id| Event { reason: Some(reason.clone()), ..event(Level::WARN, code, &[("message_id", id)]) };
         let start = Notice::Starting { outboxes: vec!["public.outbox".into()], destination: "Kafka at k:9092".into() };
-        let end = [("subject", "the topic \"orders\""), ("message", "no event is deferred any more")];
+        let end =
+            [("subject", "the topic \"orders\""), ("message", "its deferred events are being sent, or have left")];
         let events = [
             noticed("starting", start),
             noticed("http_listening", Notice::Listening("0.0.0.0:9464".parse().unwrap())),
@@ -337,7 +338,7 @@ mod tests {
             "cause: [topic_missing] it does not exist",
             "hint: set [sink.topic_creation], or create it: kafka-topics.sh --create --topic orders; the deferred \
              events then go out by themselves",
-            "the topic \"orders\": no event is deferred any more",
+            "the topic \"orders\": its deferred events are being sent, or have left",
         ];
         assert_eq!(told(&mut Story::default(), &events, Instant::now()), expected.join("\n"));
     }
