@@ -4,7 +4,7 @@
 //! relay stores the counts of its redaction rules.
 
 mod context;
-mod delayed;
+pub(crate) mod delayed;
 pub(crate) mod dlq;
 pub(crate) mod failover;
 pub(crate) mod gaps;

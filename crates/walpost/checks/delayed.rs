@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use walpost_core::codes;
 use walpost_core::dlq::deferral::Deferred;
 use walpost_core::problem::finding::Finding;
+use walpost_core::problem::hint::Hint;
 use walpost_core::problem::subject::Subject;
 use walpost_core::severity::Severity;
 use walpost_postgres::dlq::deferred::WaitingRows;
@@ -21,6 +22,8 @@ use crate::telemetry::closed_route;
 /// Routes come from rows, so there can be any number. The oldest ones are named.
 const MAX_ROUTES: usize = 20;
 
+const FURTHER_ROUTES: &str = "further topics";
+
 const CONFIRMATION_TIME: Duration = Duration::from_secs(5);
 
 pub(super) async fn deferred_rows(context: &Context) -> Checked {
@@ -30,10 +33,11 @@ pub(super) async fn deferred_rows(context: &Context) -> Checked {
         // A row keeps the reason with which it was deferred, also after a pause has begun or ended.
         let pauses = context.pauses().await?;
         let is_paused = finding.topic.as_deref().is_some_and(|topic| pauses.topics.contains_key(topic));
-        if !is_paused && finding.codes().all(|code| code != codes::PAUSED) && findings.len() < MAX_ROUTES {
+        if !is_paused && finding.codes().all(|code| code != codes::PAUSED) {
             findings.push(finding);
         }
     }
+    shorten(&mut findings);
     if let DlqStatus::Open(tally) = context.dlq().await? {
         let note = |(topic, rows): &(String, u64)| {
             let message = format!("{} behind earlier events of their keys in other topics", events_wait(*rows));
@@ -42,6 +46,27 @@ pub(super) async fn deferred_rows(context: &Context) -> Checked {
         findings.extend(tally.following_topics.iter().map(note));
     }
     Ok(findings)
+}
+
+/// Replaces the findings after the first [`MAX_ROUTES`] with one that counts them. It is an error if one of them is.
+fn shorten(findings: &mut Vec<Finding>) {
+    if findings.len() <= MAX_ROUTES {
+        return;
+    }
+    let further = findings.split_off(MAX_ROUTES);
+    let subject = Subject::other(FURTHER_ROUTES);
+    let message = format!("events also wait for {}", counted(further.len() as u64, "other topic"));
+    let hint = Hint::new("to see them, run: ").walpost("dlq list");
+    if further.iter().any(|finding| finding.code == codes::ROWS_DEFERRED) {
+        findings.push(Finding::error(codes::ROWS_DEFERRED, subject, message, hint));
+    } else {
+        findings.push(Finding::note(codes::ROW_DEFERRED, subject, message, hint));
+    }
+}
+
+/// Returns whether these findings leave out some topics whose events wait.
+pub(crate) fn omits_waiting_topics(findings: &[Finding]) -> bool {
+    findings.iter().any(|finding| finding.subject.is_same(&Subject::other(FURTHER_ROUTES)))
 }
 
 pub(super) async fn pauses(context: &Context) -> Checked {
@@ -86,4 +111,25 @@ fn deferred_finding(settings: &Settings, waiting: &WaitingRows) -> Option<Findin
 
 fn events_wait(count: u64) -> String {
     if count == 1 { "1 event waits".to_owned() } else { format!("{count} events wait") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn closed_topic_after_the_named_ones_is_counted_and_stays_an_error() {
+        let catching_up = |number| Finding::note(codes::ROW_DEFERRED, Subject::other(format!("{number}")), "", "");
+        let mut findings = Vec::from_iter((0..MAX_ROUTES).map(catching_up));
+        shorten(&mut findings);
+        assert!(!omits_waiting_topics(&findings));
+
+        findings.push(catching_up(MAX_ROUTES));
+        findings.push(Finding::error(codes::ROWS_DEFERRED, "closed", "", ""));
+        shorten(&mut findings);
+        assert!(omits_waiting_topics(&findings));
+        let [further] = &findings[MAX_ROUTES..] else { panic!("{findings:?}") };
+        assert_eq!(further.severity(), Severity::Error);
+        assert!(further.to_string().contains("2 other topics"), "{further}");
+    }
 }

@@ -290,8 +290,11 @@ impl Checker {
                 log_finding!(&finding.clone().at_most(highest_level));
             }
         }
-        for finding in known.iter().filter(|finding| ends_by_itself(finding) && !is_in(&findings, finding)) {
-            events::wait_ended(finding);
+        // A topic that a shortened list no longer names may still wait.
+        if !checks::delayed::omits_waiting_topics(&findings) {
+            for finding in known.iter().filter(|finding| ends_by_itself(finding) && !is_in(&findings, finding)) {
+                events::wait_ended(finding);
+            }
         }
         self.results.insert(check, findings);
     }

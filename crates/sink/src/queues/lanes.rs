@@ -63,11 +63,13 @@ pub(super) struct Lane {
     rank: Option<(usize, Ticket)>,
     /// The number of its records that are not reported yet.
     pub(super) held: usize,
-    /// The time of its last success, or the later one at which it got records again or its turn came.
+    /// The time of its last success, or the later one at which it got records again.
     pub(super) progressed_at: Moment,
-    /// The newest ticket of any lane at that success or those records, and the bytes that this lane has got since.
+    /// The newest ticket of any lane at that time, and the bytes that this lane has got since.
     pub(super) ticket_at_progress: u64,
     pub(super) bytes_since_progress: usize,
+    /// When it last started a request after it had only waited for its turn.
+    pub(super) turn_at: Moment,
     /// The time of its last answer, and whether that was a success.
     pub(super) answered: Option<(Moment, bool)>,
     /// Why its last request has failed.
@@ -96,7 +98,7 @@ impl Lane {
     /// Removes the new record that goes next.
     pub(super) fn take_turn(&mut self, now: Moment) -> Option<(Ticket, Arc<Record>)> {
         if self.only_awaits_its_turn() {
-            self.progressed_at = now;
+            self.turn_at = now;
         }
         if std::mem::take(&mut self.prefers_newest) { self.new.pop_last() } else { self.new.pop_first() }
     }

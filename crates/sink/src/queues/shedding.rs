@@ -41,13 +41,24 @@ pub struct Shedding {
     pub harmless_records: usize,
 }
 
+/// What one pass over all lanes shows.
+#[derive(Debug, Clone, Copy)]
+struct AllLanes {
+    is_any_working: bool,
+    /// Whether a request has just succeeded, so that a waiting lane will get its turn.
+    are_moving: bool,
+}
+
 impl Queues {
     /// Gives back the records of the lanes that are in the way, and returns when to look again.
     pub(crate) fn shed(&mut self, now: Moment) -> Option<Moment> {
         let shedding = self.shedding.filter(|_| self.has_several_topics && self.held > 0)?;
         if now >= self.shed_at && self.paused_until <= Some(now) {
-            let is_any_working = self.lanes.iter().any(|(_, lane)| is_working(lane, now));
-            let is_in_the_way = |id| self.is_in_the_way(id, shedding, is_any_working, now);
+            let all = AllLanes {
+                is_any_working: self.lanes.iter().any(|(_, lane)| is_working(lane, now)),
+                are_moving: self.lanes.iter().any(|(_, lane)| has_just_succeeded(lane, now)),
+            };
+            let is_in_the_way = |id| self.is_in_the_way(id, shedding, all, now);
             let stuck = self.lanes.iter().filter(|(id, lane)| lane.held > 0 && is_in_the_way(*id));
             for id in Vec::from_iter(stuck.map(|(id, _)| id)) {
                 self.give_back(id, now);
@@ -59,7 +70,7 @@ impl Queues {
         Some(self.shed_at)
     }
 
-    fn is_in_the_way(&self, id: LaneId, shedding: Shedding, is_any_working: bool, now: Moment) -> bool {
+    fn is_in_the_way(&self, id: LaneId, shedding: Shedding, all: AllLanes, now: Moment) -> bool {
         let lane = &self.lanes[id];
         let others = || self.lanes.iter().filter(move |(other, _)| *other != id).map(|(_, other)| other);
         let stuck_for = now.since(lane.progressed_at);
@@ -69,7 +80,8 @@ impl Queues {
                 |other: &Lane| lane.max_open.is_some() || lane.latency >= SLOW_LATENCY.max(other.latency * SLOW_FACTOR);
             return is_behind && others().any(|other| is_working(other, now) && is_slower(other));
         }
-        if lane.only_awaits_its_turn() {
+        let has_had_no_chance = lane.only_awaits_its_turn() || now.since(lane.turn_at) < STUCK_AFTER;
+        if has_had_no_chance && all.are_moving {
             return false;
         }
         let later_records =
@@ -81,7 +93,7 @@ impl Queues {
             return false;
         }
         // If no other topic has been tried, its rows may be behind those that fill the room.
-        is_any_working || (fills_room && others().all(|other| other.answered.is_none() && other.held == 0))
+        all.is_any_working || (fills_room && others().all(|other| other.answered.is_none() && other.held == 0))
     }
 
     /// Fails the first record of each key, and withdraws the later ones. An open request goes on, and its key stays busy.
@@ -124,6 +136,10 @@ impl Queues {
 fn is_working(lane: &Lane, now: Moment) -> bool {
     let is_stuck = lane.held > 0 && now.since(lane.progressed_at) >= STUCK_AFTER;
     !is_stuck && lane.answered.is_some_and(|(_, has_succeeded)| has_succeeded)
+}
+
+fn has_just_succeeded(lane: &Lane, now: Moment) -> bool {
+    lane.answered.is_some_and(|(at, has_succeeded)| has_succeeded && now.since(at) < STUCK_AFTER)
 }
 
 fn reason(lane: &Lane, now: Moment) -> Problem {

@@ -142,17 +142,18 @@ impl<'a> PendingDrop<'a> {
             _ => drop(sent.remove(&entry.id)),
         };
         admin.visit(&sent_filter, examine).await?;
-        if !sent.is_empty() {
-            return Err(already_sent(&sent));
-        }
         // A relay that is busy with a replay reads no marks, but it cannot be sending an entry that was out of reach.
-        let retried = &unanswered & &self.reached;
+        let retried = &(&unanswered & &self.reached) - &sent;
         if retried.is_empty() {
-            return Ok(());
+            return if sent.is_empty() { Ok(()) } else { Err(already_sent(&sent)) };
+        }
+        let mut what = format!("it may be too late to drop {}", named(&retried));
+        if !sent.is_empty() {
+            what = format!("the relay has already published {}, and {what}", named(&sent));
         }
         let hint = Hint::new("restart the relay, which ends its retries, and then run: ")
             .walpost(format!("dlq drop --id {} --yes", first_ids(&retried).join(",")));
-        let failure = Problem::new(codes::DLQ_TOO_LATE, format!("it may be too late to drop {}", named(&retried)))
+        let failure = Problem::new(codes::DLQ_TOO_LATE, what)
             .cause(format!("the relay may be retrying a replay, and has not confirmed the drop within {MAX_WAIT:?}"))
             .hint(hint);
         Err(CommandError::new(Exit::Findings, failure))

@@ -141,6 +141,17 @@ fn outage_of_all_topics_gives_nothing_back() {
 }
 
 #[test]
+fn outage_of_more_topics_than_requests_gives_nothing_back_although_each_has_worked() {
+    let mut world = with_shedding();
+    let write_to_all = |world: &mut World, keys| world.write((1..=200).flat_map(|topic| keys_of(topic, keys)));
+    write_to_all(&mut world, 1);
+    world.serve(|_, now| now, |world| world.unsettled.is_empty());
+    write_to_all(&mut world, 4);
+    world.serve(only_one_topic_answers, |world| world.now.elapsed() > 40 * TIMEOUT);
+    assert!(world.given_back.is_empty());
+}
+
+#[test]
 fn record_that_arrives_after_it_was_given_back_is_not_sent_again() {
     let mut world = with_shedding();
     world.write(keys_of(1, 600));
