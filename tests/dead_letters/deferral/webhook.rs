@@ -190,6 +190,8 @@ fn busy_key_does_not_starve_the_others() {
     .unwrap();
     let (mut shop, _receiver) = open();
     shop.set("sink.webhook", "url", &format!("'http://127.0.0.1:{}/'", server.port()));
+    // This setting makes the relay defer by key. A topic's queue goes out in WAL order.
+    shop.rig.configure(|config| config.outbox_key("order_across_topics", "true"));
     let _relay = shop.rig.start();
     shop.write(1200, "'busy'");
     shop.write(1500, "n");
