@@ -23,8 +23,8 @@ const REMEMBERED_FOR: Duration = Duration::from_mins(10);
 /// Rows choose the topics, so idle lanes are forgotten earlier if there are more than this.
 const MAX_IDLE_LANES: usize = 1000;
 
-/// If each event has a topic of its own, even that takes too much memory. So each time this many lanes have been added,
-/// the idle ones without trouble are forgotten at once.
+/// If each event has its own topic, lanes are added faster than they expire. So after this many new lanes, the idle
+/// ones are forgotten at once, unless they are suspect, throttled or paused.
 const SWEEP_EVERY: usize = 5000;
 
 /// Only the answers of this period decide whether the destination throttles one topic or all.

@@ -33,7 +33,7 @@ use crate::objects::RelayTable;
 /// A queue with fewer rows is counted again at each start, in case another program has changed it.
 const RECOUNTED_ROWS: u32 = 60_000;
 
-/// While this many rows are deleted, a second connection reads the next page.
+/// If a step deletes at least this many rows, a second connection reads the next page.
 const MANY_SENT_ROWS: usize = 500;
 
 /// The columns with which a row can be routed again, apart from `insert_message`.
